@@ -18,7 +18,7 @@
 //!   [`watchlist`].
 //! - Division among workers: [`load`] and [`inserts`] define which worker writes which record.
 //! - Form of operations: [`keys`] turns records into keys, which may begin with a [`key_prefix`]. [`scans`] defines
-//!   the lengths of scans. Increments change [`counters`].
+//!   the lengths of scans. Increments change [`counters`]. A [`ValueFormat`] can make values printable.
 //! - Comparison of runs: [`expected`] computes the share of operations for each part of the keys. [`mod@fingerprint`] tells
 //!   whether two runs have the same workload.
 
@@ -46,6 +46,7 @@ pub mod skew;
 pub mod spec;
 pub mod stale_reads;
 pub mod stream;
+mod value_format;
 pub mod values;
 pub mod watchlist;
 mod word_table;
@@ -68,6 +69,7 @@ pub use skew::{Bucket, SkewSample};
 pub use spec::{Options, Spec, Workload};
 pub use stale_reads::{Floor, StaleReadDetector, Ticket};
 pub use stream::{Identity, Operation, Phase, Stream};
+pub use value_format::ValueFormat;
 pub use values::{Stamp, ValueFault, Writer};
 pub use watchlist::WatchList;
 pub use worker_position::WorkerPosition;

@@ -12,7 +12,7 @@ use crate::key_prefix::KeyPrefix;
 use crate::keys::{KeyFormat, KeyStyle};
 use crate::mix::{Kind, Mix};
 use crate::sizes::ValueSizes;
-use crate::values::HEADER_BYTES;
+use crate::value_format::ValueFormat;
 
 /// The largest number of records.
 pub const RECORDS_MAX: u64 = 1 << 40;
@@ -133,6 +133,7 @@ pub struct Spec {
     chooser: ChooserName,
     tables: Arc<Chooser>,
     ttl: Option<Duration>,
+    value_format: ValueFormat,
 }
 
 impl Spec {
@@ -167,6 +168,7 @@ impl Spec {
             chooser,
             tables,
             ttl: None,
+            value_format: ValueFormat::default(),
         })
     }
 
@@ -181,6 +183,20 @@ impl Spec {
     #[must_use]
     pub fn with_ttl(self, ttl: Option<Duration>) -> Self {
         Self { ttl, ..self }
+    }
+
+    /// The same workload with values of this form.
+    #[must_use]
+    pub fn with_value_format(self, value_format: ValueFormat) -> Self {
+        Self {
+            value_format,
+            ..self
+        }
+    }
+
+    /// The form of all values except counters.
+    pub fn value_format(&self) -> ValueFormat {
+        self.value_format
     }
 
     /// The time to live of all records except counters.
@@ -261,7 +277,7 @@ impl Spec {
 
     /// Whether some values are too short for the whole header with its checksum.
     pub fn has_short_values(&self) -> bool {
-        self.value_sizes().bytes_min() < HEADER_BYTES
+        self.value_sizes().bytes_min() < self.value_format.stamped_bytes_min()
     }
 
     /// The mean number of bytes in a loaded record's key and value.
@@ -272,10 +288,13 @@ impl Spec {
     }
 
     fn value_check(&self) -> &'static str {
-        if self.has_short_values() {
-            "truncated checksum and no stamp in values below 16 bytes"
-        } else {
-            "16-byte header with 48-bit checksum"
+        match (self.value_format, self.has_short_values()) {
+            (ValueFormat::Binary, true) => {
+                "truncated checksum and no stamp in values below 16 bytes"
+            }
+            (ValueFormat::Binary, false) => "16-byte header with 48-bit checksum",
+            (ValueFormat::Text, true) => "printable text, and no stamp in values below 24 bytes",
+            (ValueFormat::Text, false) => "printable text with a 16-byte stamp",
         }
     }
 

@@ -47,6 +47,7 @@ use command::config_error::ConfigError;
 use command::lookup::look_up;
 use command::{verify, ycsb};
 use run::Measured;
+use run::contract::ContractBreach;
 use run::overwrite_guard::OverwriteRefused;
 use terminal::{complain, say, show};
 use tokio::runtime;
@@ -96,7 +97,12 @@ fn fail(error: &anyhow::Error, typed: &RunArgs) -> ExitCode {
     }
     complain(&message);
     let Some(refused) = error.downcast_ref::<OverwriteRefused>() else {
-        failure::report("failed", &message, &[]);
+        let kind = if error.is::<ContractBreach>() {
+            "contract"
+        } else {
+            "failed"
+        };
+        failure::report(kind, &message, &[]);
         return ExitCode::from(FAILED);
     };
     refused.report();

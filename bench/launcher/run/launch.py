@@ -40,7 +40,7 @@ from bench.launcher.run import preparation
 from bench.launcher.run.plan import make_plan, server_ports
 from bench.launcher.run.session import Session
 from bench.launcher.supervision.program import Plan
-from bench.launcher.supervision.supervisor import NodeFailed, Supervisor
+from bench.launcher.supervision.supervisor import CONTRACT, NodeFailed, Supervisor
 
 
 @dataclass
@@ -169,9 +169,13 @@ def failures_of(record: Record, role: str) -> list[NodeFailed]:
 
 
 def without_consequences(record: Record) -> list[LaunchError]:
-    """The failures to show. Clients fail when a server does, and the verdict explains an INVALID client."""
-    has_failed_server = bool(failures_of(record, "server"))
-    explained = [it for it in failures_of(record, "client") if has_failed_server or it.kind == "invalid"]
+    """The failures to show. Clients fail when a server does, and the verdict explains an INVALID client.
+
+    A broken contract explains the other clients, and is the cause if a probe has ended a server.
+    """
+    clients = failures_of(record, "client")
+    has_cause = bool(failures_of(record, "server")) or any(it.kind == CONTRACT for it in clients)
+    explained = [it for it in clients if it.kind != CONTRACT and (has_cause or it.kind == "invalid")]
     return [failure for failure in record.failures if failure not in explained]
 
 

@@ -35,6 +35,8 @@ from plots import older_programs
 STOP_SECS = scripts.KILL_AFTER_SECS + 5
 # Begins the error with which a client ends. The lines before it are only its progress.
 CLIENT_ERROR = "batchkv-client: "
+# The kind of a client's failure if another store breaks a rule that the run needs.
+CONTRACT = "contract"
 TAIL_LINES = 15
 LOGIN_POLL_SECS = 0.01
 # The start of the line by which a server announces that it serves.
@@ -271,7 +273,10 @@ class Supervisor:
         if running.crash and running.crash not in tail:
             tail = [running.crash, "...", *tail]
         error_at = next((at for at, line in enumerate(tail) if line.startswith(CLIENT_ERROR)), 0)
-        failed = NodeFailed(node, what, running.log.path, tail[error_at:], code)
+        tail = tail[error_at:]
+        if running.failure and running.failure["kind"] == CONTRACT:  # the message may be longer than the tail
+            tail = running.failure["message"].splitlines()
+        failed = NodeFailed(node, what, running.log.path, tail, code)
         if has_lost_ssh:
             failed.kind = SshFailed.kind
             failed.details = {"message": f"{node.label} {what}"}

@@ -10,22 +10,27 @@ use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
 use crate::endpoint::Endpoint;
+use crate::options::{MINIMAL, Options};
 use crate::relay::{Opener, StoreConnection};
-use crate::store::{Fault, Received, StoreProtocol, StoreStream};
+use crate::run_settings::RunSettings;
+use crate::store::{Fault, Received, StoreProtocol, StoreStream, StreamSettings};
 
 /// Time for a connection to the store and its login. The driver waits for a hello a little longer.
 const OPEN_TIME: Duration = Duration::from_secs(3);
+/// Time for the reply to an optional command, once the store has ignored another one. It is likely to ignore all.
+const NEXT_PROBE_TIME: Duration = Duration::from_millis(250);
 /// Time for a store to go on without a server. The driver allows a connection to be silent a little longer.
 pub const FAILOVER_TIME: Duration = Duration::from_secs(60);
 /// Pause between two attempts to find the server that goes on.
-const REOPEN_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const REOPEN_PAUSE: Duration = Duration::from_millis(50);
 /// Pause between two questions whether another server leads.
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
 
 /// The address of a store, and what it takes to use it.
 pub(crate) struct StoreAccess {
     pub(crate) endpoint: Endpoint,
-    options: Vec<String>,
+    pub(crate) options: Options,
+    settings: Arc<StreamSettings>,
     credentials: Credentials,
     /// The optional commands that the store does not take. They are found once, so that a server that dies is not taken for one
     /// that lacks them.
@@ -35,9 +40,13 @@ pub(crate) struct StoreAccess {
 }
 
 impl StoreAccess {
-    pub(crate) fn new(endpoint: Endpoint, options: Vec<String>, credentials: Credentials) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, options: Options, credentials: Credentials) -> Self {
         Self {
             endpoint,
+            settings: Arc::new(StreamSettings {
+                run: RunSettings::default(),
+                is_serial: options.is_serial,
+            }),
             options,
             credentials,
             missing: OnceCell::new(),
@@ -45,9 +54,29 @@ impl StoreAccess {
         }
     }
 
-    /// The same options and credentials for other servers.
-    pub(crate) fn with_endpoint(&self, endpoint: Endpoint) -> Self {
-        Self::new(endpoint, self.options.clone(), self.credentials.clone())
+    /// The same options and credentials for these servers of a run.
+    pub(crate) fn for_run(&self, endpoint: Endpoint, run: &RunSettings) -> Self {
+        Self {
+            settings: Arc::new(StreamSettings {
+                run: run.clone(),
+                is_serial: self.options.is_serial,
+            }),
+            ..Self::new(endpoint, self.options.clone(), self.credentials.clone())
+        }
+    }
+
+    pub(crate) fn run(&self) -> &RunSettings {
+        &self.settings.run
+    }
+
+    /// Whether a server has answered the login and a first command.
+    pub(crate) fn has_answered(&self) -> bool {
+        self.known_host.get().is_some()
+    }
+
+    /// Whether the store has got the optional commands, and still answered after them.
+    pub(crate) fn survives_unknown_commands(&self) -> bool {
+        self.missing.initialized() && !self.options.is_minimal
     }
 
     /// Connects to all servers that hold a part of the keys.
@@ -104,7 +133,7 @@ impl StoreAccess {
             let cure = "TLS needs both the scheme with an s, like rediss://, and the authority of the store's certificate, --tls-ca FILE";
             return Err(Fault::new(cure));
         }
-        let protocol = P::new(&self.options).map_err(Fault::new)?;
+        let protocol = P::new(&self.options.effective()).map_err(Fault::new)?;
         let mut opened = Err(Fault::new("its address is empty"));
         for host in &self.endpoint.hosts {
             let missing = self
@@ -127,19 +156,28 @@ impl StoreAccess {
         protocol: &P,
         host: &str,
     ) -> Result<Arc<[&'static str]>, Fault> {
-        let commands = protocol.optional_commands();
+        let commands = protocol.optional_commands(self.run());
         if commands.is_empty() {
             return Ok(Arc::default());
         }
         let mut stream = self.begin_probes(protocol, host).await?;
+        if self.options.is_minimal {
+            return Ok(commands.into());
+        }
         let mut missing = Vec::new();
+        let mut limit = OPEN_TIME;
         for command in commands {
-            let probed = timeout(OPEN_TIME, protocol.probe(command, &mut stream)).await;
-            if probed != Ok(Ok(true)) {
-                missing.push(command);
-                drop(stream);
-                stream = self.begin_probes(protocol, host).await?;
+            let probed = timeout(limit, protocol.probe(command, &mut stream)).await;
+            if probed == Ok(Ok(true)) {
+                continue;
             }
+            if probed.is_err() {
+                limit = NEXT_PROBE_TIME;
+            }
+            missing.push(command);
+            drop(stream);
+            let reopened = self.begin_probes(protocol, host).await;
+            stream = reopened.map_err(|fault| stopped_by(command, &fault, &self.options))?;
         }
         Ok(missing.into())
     }
@@ -159,7 +197,7 @@ impl StoreAccess {
 
     /// See [`Target::ping`](crate::Target::ping).
     pub(crate) async fn ping<P: StoreProtocol>(&self) -> Result<(), Fault> {
-        let protocol = P::new(&self.options).map_err(Fault::new)?;
+        let protocol = P::new(&self.options.effective()).map_err(Fault::new)?;
         for host in &self.endpoint.hosts {
             self.begin_probes(&protocol, host).await?;
         }
@@ -196,7 +234,7 @@ impl StoreAccess {
         }
     }
 
-    async fn connect(&self, host: &str) -> Result<StoreStream, Fault> {
+    pub(crate) async fn connect(&self, host: &str) -> Result<StoreStream, Fault> {
         let socket = TcpStream::connect(host).await;
         let socket = socket.map_err(|error| {
             let cure = "start the store, or correct the address";
@@ -210,6 +248,7 @@ impl StoreAccess {
             received: Received::default(),
             last_error: None,
             missing: self.missing.get().cloned().unwrap_or_default(),
+            settings: Arc::clone(&self.settings),
         })
     }
 }
@@ -224,6 +263,21 @@ impl<P: StoreProtocol> Opener<P> for StoreAccess {
         };
         self.in_time::<P, _>(host, opening).await
     }
+}
+
+/// The store had answered a get before it received this optional command, and no longer does.
+fn stopped_by(command: &str, fault: &Fault, options: &Options) -> Fault {
+    let first_cause = fault.to_string();
+    let first_cause = first_cause.split([';', ',']).next().unwrap_or_default();
+    Fault::breach(format!(
+        "The store must survive a command that it does not know.\n  \
+         sent   the optional command {command}\n  \
+         due    its reply, or an error\n  \
+         came   neither; then, on a new connection: {first_cause}\n  \
+         cause  Usually an unknown command, or its number of words, ends the server or blocks it.\n\
+         To get a figure anyway, run with: --target-options {}",
+        options.with(&[MINIMAL])
+    ))
 }
 
 /// The store has answered, so the port is right.

@@ -14,6 +14,14 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
+    /// Whether the address is one server, without a login or a database.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.hosts.len() == 1
+            && self.user.is_none()
+            && self.password.is_none()
+            && self.database.is_none()
+    }
+
     /// Whether the store can go on after the loss of a server: that returns, or the address has several.
     pub(crate) fn fails_over(&self) -> bool {
         self.reconnects || self.hosts.len() > 1

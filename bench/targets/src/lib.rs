@@ -11,6 +11,7 @@
 //! - `regrouping`: sorts operations for multi-key commands. `held_answers` keeps the answers until their turn.
 //! - `address`: `redis://127.0.0.1:6379`. `access` connects to its `endpoint`, again after a failover, and finds
 //!   out which optional commands the store takes.
+//! - `contract`: tries the rules that a store must keep, and explains a breach. `options` lift some of these rules.
 //! - `store`: what the file of a store provides. `stores` has these files, and their list.
 //!   `text` has what their protocols share, and `traffic` counts their bytes.
 //!
@@ -20,9 +21,11 @@
 
 mod access;
 pub mod address;
+mod contract;
 mod control_frames;
 mod endpoint;
 mod held_answers;
+mod options;
 mod pipe;
 mod regrouping;
 mod relay;
@@ -38,6 +41,8 @@ mod update;
 
 pub use access::FAILOVER_TIME;
 pub use address::StoreAddress;
+#[doc(hidden)]
+pub use contract::{Diagnosis, Occasion};
 #[doc(hidden)]
 pub use run_settings::RunSettings;
 pub use store::Fault;

@@ -6,6 +6,7 @@
 
 mod redirects;
 mod sent_frames;
+mod serial_queue;
 mod store_connection;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
@@ -30,13 +32,19 @@ pub(crate) use self::store_connection::StoreConnection;
 use crate::pipe::{DriverLink, PipeBuffers};
 use crate::store::{Fault, Reply, StoreProtocol};
 
-/// The store's own reason for its latest refusal, on any connection.
+/// The store's own reason for its latest failed operation, on any connection.
 #[derive(Debug, Default)]
-pub(crate) struct LastRefusal(Mutex<Option<String>>);
+pub(crate) struct LastRefusal {
+    reason: Mutex<Option<String>>,
+    /// See [`Target::has_error_replies`](crate::Target::has_error_replies).
+    pub(crate) has_error_replies: AtomicBool,
+    /// Whether a connection was lost with unanswered operations.
+    pub(crate) has_losses: AtomicBool,
+}
 
 impl LastRefusal {
     pub(crate) fn lock(&self) -> MutexGuard<'_, Option<String>> {
-        let reason = self.0.lock();
+        let reason = self.reason.lock();
         reason.expect("nothing panics while it holds the lock")
     }
 }
@@ -78,6 +86,8 @@ pub(crate) struct Relay<'a, P> {
     unconfirmed: SendBuffer,
     unconfirmed_groups: Vec<Group>,
     counters: Counters,
+    /// The operations that lost connections have left without a reply. `counters` has them as refused.
+    abandoned: u64,
     /// If the store redirects: when the last operation was answered, or the first after a time without any was asked.
     progress_at: Instant,
     last_refusal: &'a LastRefusal,
@@ -101,6 +111,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             unconfirmed: SendBuffer::default(),
             unconfirmed_groups: Vec::new(),
             counters: Counters::default(),
+            abandoned: 0,
             progress_at: Instant::now(),
             last_refusal,
         }
@@ -134,14 +145,14 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
         self.router.redirects()
     }
 
-    /// The number of operations that the store has executed.
+    /// The number of operations to which the store has replied.
     pub(crate) fn answered(&self) -> u64 {
-        self.counters.executed()
+        self.counters.executed() + self.counters.refused - self.abandoned
     }
 
     /// Whether all operations are answered.
     pub(crate) fn is_idle(&self) -> bool {
-        self.groups.is_empty()
+        self.groups.is_empty() && self.unconfirmed_groups.is_empty()
     }
 
     /// For how long the operations of a store that redirects have waited without any answer.
@@ -154,8 +165,16 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
 
     /// Answers all operations that the store has not answered, or not confirmed: they may have taken effect, or not. They are not
     /// sent again, since a write that takes effect twice can undo a later one.
-    pub(crate) fn leave_unsettled(&mut self) {
+    /// It closes the connections, because a store may serve only one at a time.
+    pub(crate) fn leave_unsettled(&mut self, cause: &Fault) {
+        if !self.is_idle() {
+            *self.last_refusal.lock() = Some(cause.to_string());
+            self.last_refusal.has_losses.store(true, Ordering::Relaxed);
+        }
+        let refused = self.counters.refused;
         self.answer_all(|| Answer::Refused(Refusal::Unsettled));
+        self.abandoned += self.counters.refused - refused;
+        self.stores.clear();
     }
 
     /// Gives the driver the `next` answer for each operation that has none, in order.
@@ -337,6 +356,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             unconfirmed,
             unconfirmed_groups,
             counters,
+            last_refusal,
             ..
         } = self;
         let confirms = router.confirms();
@@ -367,6 +387,11 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                     break;
                 }
                 count(&answer, counters);
+                if matches!(answer, Answer::Refused(Refusal::Unsettled)) {
+                    last_refusal
+                        .has_error_replies
+                        .store(true, Ordering::Relaxed);
+                }
                 group.next.operation += 1;
                 if !redirects && group.next.operation < group.operations {
                     copy_values(&mut stores[0], group, &mut frame, counters);

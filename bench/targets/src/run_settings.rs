@@ -16,4 +16,21 @@ pub struct RunSettings {
     pub has_deletes: bool,
     /// Whether it must take conditional puts.
     pub has_conditional_puts: bool,
+    /// The run writes no record, so no probe may write one.
+    pub only_reads: bool,
+    /// The start of all keys of the run, and of the probes' keys.
+    pub key_prefix: String,
+    /// The length of the run's longest value.
+    pub value_bytes_max: usize,
+    /// Whether the client has only one connection for its operations.
+    pub has_one_connection: bool,
+    /// Whether the run has further clients.
+    pub has_other_clients: bool,
+}
+
+impl RunSettings {
+    /// The key with which the relay tries a store's commands. It never gets a value, and other probes' keys begin with it.
+    pub(crate) fn probe_key(&self) -> String {
+        format!("{}batchkv-probe", self.key_prefix)
+    }
 }

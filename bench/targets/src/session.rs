@@ -1,18 +1,17 @@
 //! Serves a connection of the driver: answers its hello, and then relays its operations or answers its status requests.
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use batchkv_protocol::control::FEATURE_STATUS;
 use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, PartitionMap, Status};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use crate::access::StoreAccess;
+use crate::access::{REOPEN_PAUSE, StoreAccess};
 use crate::pipe::DriverLink;
 use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
-use crate::run_settings::RunSettings;
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
 
 /// Time for the operations under way at a redirect. The driver waits a little longer for an answer.
@@ -21,11 +20,12 @@ const REDIRECT_TIME: Duration = Duration::from_secs(20);
 const LEAVE_TIME: Duration = Duration::from_secs(2);
 /// If it has held up all answers for this long, it hangs and gets no more time.
 const HANG_TIME: Duration = Duration::from_millis(500);
+/// A relay gives up after this many connections in a row that were lost with operations, and without any answer.
+const FRUITLESS_CONNECTIONS_MAX: u32 = 3;
 
 /// The state that a target shares with its connections.
 pub(crate) struct TargetState {
     pub(crate) access: StoreAccess,
-    run: RunSettings,
     /// 0 without shards.
     shard: usize,
     pub(crate) last_refusal: LastRefusal,
@@ -33,17 +33,19 @@ pub(crate) struct TargetState {
     removed: Mutex<Option<[Removed; 2]>>,
     /// Whether the store has moved keys. Its first servers then count only a part of the operations.
     pub(crate) has_moved_keys: AtomicBool,
+    /// See [`Target::idle_closes`](crate::Target::idle_closes).
+    pub(crate) idle_closes: AtomicU64,
 }
 
 impl TargetState {
-    pub(crate) fn new(access: StoreAccess, run: RunSettings, shard: usize) -> Self {
+    pub(crate) fn new(access: StoreAccess, shard: usize) -> Self {
         Self {
             access,
-            run,
             shard,
             last_refusal: LastRefusal::default(),
             removed: Mutex::new(None),
             has_moved_keys: AtomicBool::new(false),
+            idle_closes: AtomicU64::new(0),
         }
     }
 
@@ -65,10 +67,16 @@ pub(crate) async fn check<P: StoreProtocol>(
 ) -> Result<Vec<String>, Fault> {
     let mut first = target.access.open::<P>().await?.swap_remove(0);
     let host = first.stream.host.clone();
-    let checks = first.protocol.warnings(&target.run, &mut first.stream);
+    let checks = first
+        .protocol
+        .warnings(target.access.run(), &mut first.stream);
     let mut warnings = target.access.in_time::<P, _>(&host, checks).await?;
+    let options = &target.access.options;
+    if options.effective() != options.of_protocol {
+        warnings.push("The options multi and mget have no effect beside serial.".to_owned());
+    }
     let has_named_servers = !first.protocol.servers().is_empty();
-    if has_named_servers && target.run.shards.is_some() {
+    if has_named_servers && target.access.run().shards.is_some() {
         return Err(Fault::new(
             "it names the servers of its keys itself, so it is no independent shard: leave out --shards",
         ));
@@ -102,7 +110,7 @@ async fn converse<P: StoreProtocol>(
     let access = &target.access;
     let stores = access.open::<P>().await?;
     let single = PartitionMap::fixed(1, 1).expect("one server can own one partition");
-    let map = target.run.shards.as_ref().unwrap_or(&single);
+    let map = target.access.run().shards.as_ref().unwrap_or(&single);
     driver.say_hello(
         offered,
         map,
@@ -115,28 +123,46 @@ async fn converse<P: StoreProtocol>(
     }
 }
 
-/// Relays operations. If the store loses a server and can go on, so does the relay.
+/// Relays operations. After a lost connection it goes on, as long as the store does.
 async fn relay<P: StoreProtocol>(
     target: &TargetState,
     mut relay: Relay<'_, P>,
 ) -> Result<Infallible, Fault> {
     let access = &target.access;
+    let mut fruitless_connections = 0;
     loop {
         let has_named_servers = !relay.servers().is_empty();
         let answered = relay.answered();
-        match relay_until_pause(target, &mut relay).await {
-            Ok(()) => target.has_moved_keys.store(true, Ordering::Relaxed),
-            // A server that answers nothing is none to go on with, unless others have named it.
-            Err(fault)
-                if fault.is_loss
-                    && access.endpoint.fails_over()
-                    && (has_named_servers || relay.is_idle() || relay.answered() > answered) =>
-            {
-                relay.leave_unsettled();
-                relay.resume(access.reopen().await?);
-            }
-            Err(fault) => return Err(relay.locate(fault)),
+        let Err(fault) = relay_until_pause(target, &mut relay).await else {
+            target.has_moved_keys.store(true, Ordering::Relaxed);
+            continue;
+        };
+        let is_loss = fault.is_loss;
+        let fault = relay.locate(fault);
+        let fails_over = access.endpoint.fails_over();
+        let was_idle = relay.is_idle();
+        let has_answered = relay.answered() > answered;
+        // After a failover, sentinels may name a dead server for a while.
+        if has_answered || (fails_over && has_named_servers) {
+            fruitless_connections = 0;
+        } else if !was_idle {
+            fruitless_connections += 1;
         }
+        if !is_loss || fruitless_connections == FRUITLESS_CONNECTIONS_MAX {
+            return Err(fault);
+        }
+        relay.leave_unsettled(&fault);
+        if !has_answered {
+            sleep(REOPEN_PAUSE).await;
+        }
+        if fails_over {
+            relay.resume(access.reopen().await?);
+            continue;
+        }
+        // The loss says more than the failure to connect, which follows from it.
+        relay.resume(access.open().await.or(Err(fault))?);
+        let idle_closes = u64::from(was_idle);
+        target.idle_closes.fetch_add(idle_closes, Ordering::Relaxed);
     }
 }
 
@@ -189,7 +215,7 @@ async fn send_status<P: StoreProtocol>(
     loop {
         let answer = match driver.control().await? {
             Control::StatusRequest => {
-                let machine = target.run.machines.get(target.shard).copied();
+                let machine = target.access.run().machines.get(target.shard).copied();
                 Control::DetailedStatus(detailed(status(target, &mut stores).await?, machine))
             }
             Control::CountersRequest => Control::Counters(Counters::default()),

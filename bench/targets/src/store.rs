@@ -19,10 +19,12 @@ use crate::traffic;
 /// A connection to a store, plain or by TLS.
 pub(crate) type StoreSocket = SecureStream<TcpStream>;
 
-/// The key with which the relay tries a store's reads. It never writes it.
-pub(crate) const ABSENT_KEY: &str = "batchkv-probe";
 /// Most bytes of one read from a store.
 const READ_BYTES: usize = 64 << 10;
+/// A store may fail at random, or shed load. So an error in reply to a probe counts only after this many attempts.
+pub(crate) const PROBE_ATTEMPTS: usize = 8;
+/// A message has at most this many characters of a store's error.
+const ERROR_CHARS_MAX: usize = 200;
 
 /// Why a store cannot be used, or not any more.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -31,13 +33,28 @@ pub struct Fault {
     text: String,
     /// Whether the store may go on with another server.
     pub(crate) is_loss: bool,
+    is_breach: bool,
 }
 
 impl Fault {
+    /// Whether the store breaks a rule of its contract. The text then has several lines, with the cause and the cure.
+    #[must_use]
+    pub fn is_breach(&self) -> bool {
+        self.is_breach
+    }
+
+    pub(crate) fn breach(text: String) -> Self {
+        Self {
+            is_breach: true,
+            ..Self::new(text)
+        }
+    }
+
     pub(crate) fn new(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
             is_loss: false,
+            is_breach: false,
         }
     }
 
@@ -56,6 +73,13 @@ impl Fault {
             "its answer {text:?} is not what {store} answers here: another protocol, or answers out of order"
         ))
     }
+}
+
+/// The words for a store's error reply.
+pub(crate) fn answers_text(error: &[u8]) -> String {
+    let error = String::from_utf8_lossy(error);
+    let shown: String = error.chars().take(ERROR_CHARS_MAX).collect();
+    format!("it answers {shown:?}")
 }
 
 impl From<io::Error> for Fault {
@@ -151,8 +175,18 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
     /// When the store has no such option. The text names the allowed ones.
     fn new(options: &[String]) -> Result<Self, String>;
 
+    /// The protocol with only the get and the set of the [contract](crate::contract); `None` if the store has no contract.
+    fn of_contract() -> Option<Self> {
+        None
+    }
+
+    /// The bytes with which the contract gives this answer for `key`.
+    fn contract_reply(_key: &str, _answer: Answer<'_>) -> Vec<u8> {
+        Vec::new()
+    }
+
     /// The commands that the protocol can do without, in the order in which they are [probed](Self::probe).
-    fn optional_commands(&self) -> Vec<&'static str> {
+    fn optional_commands(&self, _run: &RunSettings) -> Vec<&'static str> {
         Vec::new()
     }
 
@@ -217,7 +251,7 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
         false
     }
 
-    /// The redirect that the last reply had, once. An empty host name stands for that of this connection.
+    /// The redirect that the last reply had, once. An empty host name, or `?`, stands for that of this connection.
     fn take_redirect(&mut self) -> Option<Redirect> {
         None
     }
@@ -257,10 +291,13 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
     /// Completes the commands. `is_last` says that a batch ends here.
     fn end_frame(&mut self, _is_last: bool, _commands: &mut Vec<u8>) {}
 
+    /// Whether a command has no complete reply yet.
+    fn awaits_reply(&self) -> bool;
+
     /// The next reply at the start of `received`, and its length in bytes; `None` if it is incomplete, or none is due.
     ///
     /// # Errors
-    /// When the bytes are no reply to the next command, or an error that leaves its outcome unknown.
+    /// When the bytes are no reply to the next command, or an error after which the connection is of no use.
     fn reply<'a>(&'a mut self, received: &'a [u8]) -> Parsed<Reply<'a>>;
 
     /// Hands `take` the values that [`reply`](Self::reply) would give next, until it refuses one. Returns the length of the
@@ -269,7 +306,8 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
         0
     }
 
-    /// The store's own reason for a refusal since the last call, with the cure. An [`Answer`] has only batchkv's nearest reason.
+    /// The store's own reason for a failed operation since the last call, with the cure.
+    /// An [`Answer`] has only batchkv's nearest reason.
     fn take_refusal(&mut self) -> Option<String>;
 }
 
@@ -358,6 +396,14 @@ impl Received {
     }
 }
 
+/// What all connections to a store know of the run.
+#[derive(Debug, Default)]
+pub(crate) struct StreamSettings {
+    pub(crate) run: RunSettings,
+    /// Whether a connection has one command at a time.
+    pub(crate) is_serial: bool,
+}
+
 /// A connection to a store.
 #[derive(Debug)]
 pub(crate) struct StoreStream {
@@ -369,9 +415,31 @@ pub(crate) struct StoreStream {
     pub(crate) last_error: Option<String>,
     /// The [optional commands](StoreProtocol::optional_commands) that the store does not take.
     pub(crate) missing: Arc<[&'static str]>,
+    pub(crate) settings: Arc<StreamSettings>,
 }
 
 impl StoreStream {
+    pub(crate) fn probe_key(&self) -> String {
+        self.settings.run.probe_key()
+    }
+
+    /// Sends an optional command and a get, as far as the connection may have both at once. Returns the part that must wait for
+    /// the first reply. A store that ignores the command then shows that at once, by its reply to the get.
+    pub(crate) async fn begin_probe<'a>(
+        &mut self,
+        command: &[u8],
+        get: &'a [u8],
+    ) -> Result<&'a [u8], Fault> {
+        let (now, later) = get.split_at(if self.settings.is_serial {
+            0
+        } else {
+            get.len()
+        });
+        self.ask(&[command, now].concat(), |_| Ok(Some((0, ()))))
+            .await?;
+        Ok(later)
+    }
+
     pub(crate) fn lacks(&self, command: &str) -> bool {
         self.missing.contains(&command)
     }

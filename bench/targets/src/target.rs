@@ -13,6 +13,8 @@ use tokio::time::sleep;
 
 use crate::access::StoreAccess;
 use crate::address::StoreAddress;
+use crate::contract::{Diagnosis, Occasion};
+use crate::options::Options;
 use crate::pipe::Pipe;
 use crate::run_settings::RunSettings;
 use crate::session::TargetState;
@@ -46,8 +48,11 @@ impl Target {
     ) -> Result<Self, String> {
         let (names, own): (Vec<String>, _) =
             { options.iter().cloned() }.partition(|option| option.starts_with(TLS_NAME));
-        (address.kind.check_options)(&own)
-            .map_err(|allowed| format!("{allowed}; with TLS there is also {TLS_NAME}NAME"))?;
+        let own = Options::new(&own);
+        (address.kind.check_options)(&own.of_protocol).map_err(|allowed| {
+            let common = Options::ALLOWED;
+            format!("{allowed}; {common}; with TLS there is also {TLS_NAME}NAME")
+        })?;
         let name = names.last().map(|option| &option[TLS_NAME.len()..]);
         if name.is_some_and(|name| name.is_empty() || !address.endpoint.has_tls) {
             return Err(format!(
@@ -59,7 +64,7 @@ impl Target {
         Ok(Self {
             address: address.clone(),
             options: options.join(","),
-            state: Arc::new(TargetState::new(access, RunSettings::default(), 0)),
+            state: Arc::new(TargetState::new(access, 0)),
         })
     }
 
@@ -76,11 +81,11 @@ impl Target {
             let mut address = self.address.clone();
             address.endpoint.hosts = hosts.to_vec();
             address.endpoint.reconnects = run.restarted_shards.contains(&shard);
-            let access = self.state.access.with_endpoint(address.endpoint.clone());
+            let access = self.state.access.for_run(address.endpoint.clone(), run);
             Self {
                 address,
                 options: self.options(),
-                state: Arc::new(TargetState::new(access, run.clone(), shard)),
+                state: Arc::new(TargetState::new(access, shard)),
             }
         };
         self.hosts()
@@ -101,6 +106,44 @@ impl Target {
     #[must_use]
     pub fn options(&self) -> String {
         self.options.clone()
+    }
+
+    /// Whether the store is to get only printable values.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_text_values(&self) -> bool {
+        self.state.access.options.has_text_values
+    }
+
+    /// Tries the rules of docs/your-store.md that the occasion asks for. `id` makes the probes' keys unique.
+    /// `warn` gets the likely cause of a silence, before the wait goes on.
+    #[doc(hidden)]
+    pub async fn try_contract(&self, occasion: Occasion, id: u16, warn: fn(&str)) -> Diagnosis {
+        (self.address.kind.try_contract)(Arc::clone(&self.state), occasion, id, warn).await
+    }
+
+    /// The number of connections that the store has closed while they were idle, and that were opened again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn idle_closes(&self) -> u64 {
+        self.state.idle_closes.load(Ordering::Relaxed)
+    }
+
+    /// Whether an operation has an unknown outcome, after an error reply or a lost connection.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_unknown_outcomes(&self) -> bool {
+        self.has_error_replies() || self.state.last_refusal.has_losses.load(Ordering::Relaxed)
+    }
+
+    /// Whether an operation has an unknown outcome because the store has answered it with an error.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_error_replies(&self) -> bool {
+        self.state
+            .last_refusal
+            .has_error_replies
+            .load(Ordering::Relaxed)
     }
 
     /// How much early or late a record may expire; `None` if the store cannot be measured with deadlines, counters and versions.
@@ -159,7 +202,8 @@ impl Target {
         }
     }
 
-    /// The store's own reason for its latest refusal, with the cure. The driver's answer has only batchkv's nearest reason.
+    /// The store's own reason for its latest failed operation, with the cure.
+    /// The driver's answer has only batchkv's nearest reason.
     #[must_use]
     pub fn last_refusal(&self) -> Option<String> {
         self.state.last_refusal.lock().clone()

@@ -12,6 +12,7 @@
 //! | `part-missing`: a flag needs a feature that this build lacks | |
 //! | `usage`: any other fault of the command line | |
 //! | `overwrite-refused`: the store has values that no benchmark wrote | `finding`, `cure` |
+//! | `contract`: another store breaks a rule that the run needs; the message has several lines | |
 //! | `failed`: all others | |
 
 use std::io::{self, Write};

@@ -9,6 +9,8 @@
 //! clock\n                            --->
 //!                                    <---    clock SECONDS\n          these two several times
 //!                                    <---    go SECONDS\n
+//! value NUMBER\n                     --->    all N have told one      only with another store
+//!                                    <---    greatest NUMBER\n
 //!                                    <---    failed REASON\n          instead, to all clients that are left
 //! ended by hand\n                    <-->    ended by hand\n          instead of any line
 //! ```
@@ -70,6 +72,8 @@ pub(crate) const READ_BACK_TIME: Duration = Duration::from_secs(600);
 impl BarrierPoint {
     /// The slowest client's load takes longer.
     pub(crate) const LOADED: Self = Self("loaded", Duration::from_secs(3600));
+    /// Before the warm-up: the store's contract is tried, all clients are connected, or a load is tried.
+    pub(crate) const PREPARED: Self = Self("prepared", Self::LOADED.1);
     pub(crate) const WARMED_UP: Self = Self("warmed up", MEETING_TIME);
     pub(crate) const STOPPED: Self = Self("stopped", MEETING_TIME);
     /// In a run by count a slow client may need the longest window.
@@ -251,6 +255,32 @@ impl Barrier {
             start_secs
         };
         Ok(instant_at(start_secs - self.ahead_secs).into())
+    }
+
+    /// Waits until all clients have told a value at `point`, and returns the greatest one. The clients go on at once.
+    ///
+    /// # Errors
+    /// As [`meet`](Self::meet).
+    pub(crate) async fn greatest(
+        &mut self,
+        point: BarrierPoint,
+        own: u64,
+    ) -> Result<u64, BarrierError> {
+        if self.follows {
+            self.send(&format!("value {own}")).await;
+            return self.peers[0].hear("greatest ", point).await;
+        }
+        let gathered = async {
+            let mut greatest = own;
+            for peer in &mut self.peers {
+                greatest = greatest.max(peer.hear("value ", point).await?);
+            }
+            Ok(greatest)
+        };
+        let gathered = gathered.await;
+        let greatest = self.send_failure(gathered).await?;
+        self.send(&format!("greatest {greatest}")).await;
+        Ok(greatest)
     }
 
     /// Client 0's side of a barrier: when all clients have arrived, it tells its time to one after the other. Returns the

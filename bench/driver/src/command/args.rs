@@ -159,7 +159,8 @@ pub(crate) struct HostsArgs {
     /// so on with TLS and --tls-ca. Of several HOST:PORT,... the client uses the first that answers, for example a sentinel
     #[arg(long, value_name = "URL", conflicts_with = "hosts", hide_short_help = true, help_heading = help::SERVERS)]
     pub(crate) target: Option<StoreAddress>,
-    /// Options of the store at --target: multi for redis and memcached, mget and wait=REPLICAS for redis, txn-ops=COUNT for etcd,
+    /// Options of the store at --target: serial for one command at a time on each connection, text for printable values, minimal
+    /// for no optional command, multi for redis and memcached, mget and wait=REPLICAS for redis, txn-ops=COUNT for etcd,
     /// tls-name=NAME for a certificate with another name than the host's, or only a common name
     #[arg(
         long,
@@ -190,6 +191,9 @@ pub(crate) struct RunArgs {
     /// From the launcher: the id of each shard's machine
     #[arg(long, hide = true, value_delimiter = ',')]
     pub(crate) store_machines: Vec<u64>,
+    /// From the launcher: the memory of each shard's machine
+    #[arg(long, hide = true, value_delimiter = ',')]
+    pub(crate) store_memory_bytes: Vec<u64>,
     /// From the launcher, whose clients cannot ask the user: ends at values that no benchmark wrote
     #[arg(long, hide = true)]
     pub(crate) refuse_overwrite: bool,
@@ -238,8 +242,8 @@ pub(crate) struct RunArgs {
     /// loop. On a cluster without --window: one per thread with --rate, else one for each 16,384 of --in-flight, up to the cores]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, TASKS_MAX), help_heading = help::LOAD)]
     pub(crate) tasks: Option<u32>,
-    /// Operations per request [default: 2048; 8192 with --dedup-answers, or if --tasks, --window, --in-flight or --rate names
-    /// a load]
+    /// Operations per request [default: 2048, and fewer for long values or a slow store; 8192 with --dedup-answers, or if
+    /// --tasks, --window, --in-flight or --rate names a load]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX), help_heading = help::LOAD)]
     pub(crate) batch_size: Option<usize>,
     /// As --tasks, for the load of the course CS 6450: each task splits one batch over the servers, so at most N x B operations

@@ -19,7 +19,7 @@ use crate::command::args::RunArgs;
 use crate::command::cluster_load::ClusterLoad;
 use crate::command::config_error::{ConfigError, MixFlag, wrong};
 use crate::command::consistency_levels::ConsistencyLevels;
-use crate::command::load_size::{LoadOrigin, LoadSize};
+use crate::command::load_size::{LoadOrigin, LoadSize, Reduction, batch_size_min};
 use crate::command::offered_load::OfferedLoad;
 use crate::command::targets;
 use crate::terminal::{counted, grouped};
@@ -48,6 +48,8 @@ pub(crate) struct Config {
     target_flags: Vec<(&'static str, String)>,
     /// Whether the targets may go down and return.
     pub(crate) reconnects: bool,
+    /// Present if the launcher has started the store for this run: its machines' ids and their memory, as far as they are known.
+    pub(crate) started_store: Option<Vec<(u64, u64)>>,
     pub(crate) spec: Spec,
     pub(crate) mix_flag: MixFlag,
     pub(crate) overwrite: Overwrite,
@@ -56,6 +58,8 @@ pub(crate) struct Config {
     /// The seed of the random streams.
     pub(crate) seed: u64,
     pub(crate) load_origin: LoadOrigin,
+    /// Present if the default load has smaller batches than usual.
+    pub(crate) reduction: Option<Reduction>,
     /// At most `in_flight`, so that each task has a share.
     pub(crate) tasks: u32,
     /// Operations per request on the wire, where a read-modify-write counts as two.
@@ -122,9 +126,9 @@ impl Config {
     /// # Errors
     /// The first flag whose value is not allowed.
     pub(crate) fn new(args: &RunArgs) -> Result<Self, ConfigError> {
-        let spec = spec(args)?;
+        let spec = spec(args)?.with_value_format(targets::value_format(&args.servers)?);
         let threads_max = threads_max(args);
-        let load = LoadSize::new(args, threads_max);
+        let load = LoadSize::new(args, &spec, threads_max);
         check_batch_size(load.batch_size, &spec)?;
         check_cache(args, &spec)?;
         let barrier = barrier(args)?;
@@ -146,12 +150,14 @@ impl Config {
             target_flags: targets::flags(args),
             targets,
             reconnects: !args.restarted_shards.is_empty(),
+            started_store: targets::started_store(args),
             spec,
             mix_flag,
             overwrite: overwrite(args),
             created: Instant::now(),
             seed: args.seed,
             load_origin: load.origin,
+            reduction: load.reduction,
             tasks: load.tasks,
             batch_size: load.batch_size,
             window,
@@ -246,6 +252,7 @@ impl Config {
         if self.load_origin == LoadOrigin::Default {
             flags.push(("default-load", "true".into()));
         }
+        flags.extend(self.reduction.map(|it| ("reduced-load", it.cause().into())));
         if self.load_origin == LoadOrigin::Rate {
             flags.push(("rate-load", "true".into()));
         }
@@ -294,7 +301,9 @@ impl Config {
         let batch_size = grouped(self.batch_size as u64);
         let text = format!("{name}: {tasks} with batches of {batch_size}");
         let Some(bound) = self.in_flight else {
-            return text;
+            return self.reduction.map_or(text.clone(), |it| {
+                format!("{text}, reduced for {}", it.cause())
+            });
         };
         let bound = grouped(bound as u64);
         let waves = if self.has_waves { ", in waves" } else { "" };
@@ -394,7 +403,8 @@ fn hosts(args: &RunArgs, targets: &[Target]) -> Vec<String> {
 }
 
 fn overwrite(args: &RunArgs) -> Overwrite {
-    if args.overwrite {
+    // A store that the launcher has just started has none of the user's records.
+    if args.overwrite || args.store_name.is_some() {
         Overwrite::Always
     } else if args.refuse_overwrite {
         Overwrite::Never
@@ -478,7 +488,10 @@ fn watch_list(args: &RunArgs, spec: &Spec) -> Result<Option<WatchList>, ConfigEr
     let reason = if args.no_verify {
         "values that are not checked cannot be compared; leave out --no-verify"
     } else if spec.has_short_values() {
-        "values below 16 bytes do not identify their write; allowed with longer values"
+        let bytes = spec.value_format().stamped_bytes_min();
+        &format!(
+            "values below {bytes} bytes do not identify their write; allowed with longer values"
+        )
     } else if list.is_empty() {
         "each sampled record gets a larger share; allowed are larger shares, or more --records"
     } else {
@@ -487,9 +500,8 @@ fn watch_list(args: &RunArgs, spec: &Spec) -> Result<Option<WatchList>, ConfigEr
     Err(wrong("check-linearizability", share, reason))
 }
 
-/// A read-modify-write needs a get and a put in the same batch.
 fn check_batch_size(batch_size: usize, spec: &Spec) -> Result<(), ConfigError> {
-    if batch_size > 1 || spec.mix().share(Kind::ReadModifyWrite) == 0.0 {
+    if batch_size >= batch_size_min(spec) {
         return Ok(());
     }
     let allowed =

@@ -1,7 +1,10 @@
 //! The size of a client's load: its tasks, their batches, and the bound on the operations in flight.
 //!
 //! The default load is the smallest that keeps threads and links busy. A larger one only waits in the client's queues.
+//! Its batches are halved until one has at most 8 MiB, and until another store [answers them in time](crate::run::load_trial).
 //! On one server the default had 0.994 of the standard job's rate, in runs that were interleaved as by `compare --interleaved`.
+
+use batchkv_workload::{Kind, Spec};
 
 use crate::command::args::RunArgs;
 
@@ -10,6 +13,8 @@ pub(super) const STANDARD_TASKS: u32 = 128;
 const STANDARD_BATCH_SIZE: usize = 8192;
 
 const DEFAULT_BATCH_SIZE: usize = 2048;
+/// The values of a default batch. A store such as Redis keeps all replies in memory until the client has read them.
+const DEFAULT_BATCH_BYTES_MAX: f64 = (8 << 20) as f64;
 /// Enough requests for the default batches to fill 10 GbE at a round trip of 1 ms. By calculation such a link holds 9,500 operations.
 const DEFAULT_TASKS_MIN: usize = 8;
 /// More tasks only add latency, unless a thread would have none.
@@ -33,10 +38,33 @@ pub(crate) enum LoadOrigin {
     Flags,
 }
 
+/// The reason why the default load has smaller batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reduction {
+    LongValues,
+    SlowStore,
+}
+
+impl Reduction {
+    /// The value of `reduced-load` in the result files.
+    pub(crate) fn cause(self) -> &'static str {
+        match self {
+            Self::LongValues => "long values",
+            Self::SlowStore => "a slow store",
+        }
+    }
+}
+
+/// The smallest batch. A read-modify-write needs its get and its put in the same batch.
+pub(crate) fn batch_size_min(spec: &Spec) -> usize {
+    1 + usize::from(spec.mix().share(Kind::ReadModifyWrite) > 0.0)
+}
+
 /// See the fields of the same names in `Config`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LoadSize {
     pub(super) origin: LoadOrigin,
+    pub(super) reduction: Option<Reduction>,
     pub(super) tasks: u32,
     pub(super) batch_size: usize,
     pub(super) window: usize,
@@ -45,15 +73,16 @@ pub(super) struct LoadSize {
 
 impl LoadSize {
     /// The load of a client that may use this many `threads`.
-    pub(super) fn new(args: &RunArgs, threads: usize) -> Self {
+    pub(super) fn new(args: &RunArgs, spec: &Spec, threads: usize) -> Self {
         let tasks = args.tasks.or(args.num_clients);
         let batch_size = args.batch_size.or(args.course_batch_size);
         let is_paced = args.window.is_some() || args.in_flight.is_some() || args.rate.is_some();
         if tasks.is_none() && batch_size.is_none() && !is_paced {
-            return Self::by_default(args, threads);
+            return Self::by_default(args, spec, threads);
         }
         let mut load = Self {
             origin: LoadOrigin::Flags,
+            reduction: None,
             tasks: tasks.unwrap_or(STANDARD_TASKS),
             batch_size: batch_size.unwrap_or(STANDARD_BATCH_SIZE),
             window: args.window.unwrap_or(1),
@@ -86,7 +115,7 @@ impl LoadSize {
         self.tasks
     }
 
-    fn by_default(args: &RunArgs, threads: usize) -> Self {
+    fn by_default(args: &RunArgs, spec: &Spec, threads: usize) -> Self {
         let mut tasks = (DEFAULT_TASKS_PER_THREAD * threads).max(DEFAULT_TASKS_MIN);
         let mut batch_size = DEFAULT_BATCH_SIZE;
         if args.dedup_answers {
@@ -96,11 +125,17 @@ impl LoadSize {
             // A task has a request at each server.
             tasks /= 2;
         }
+        let mut reduction = None;
+        while batch_size as f64 * spec.value_sizes().bytes_mean() > DEFAULT_BATCH_BYTES_MAX {
+            batch_size /= 2;
+            reduction = Some(Reduction::LongValues);
+        }
         let tasks = evenly(tasks.min(DEFAULT_TASKS_MAX), threads);
         // A task uses one connection to each server.
         let connections = args.connections.unwrap_or(1) as u32;
         Self {
             origin: LoadOrigin::Default,
+            reduction,
             tasks: tasks.max(connections),
             batch_size,
             window: 1,

@@ -184,7 +184,11 @@ async fn execute(batch: Batch, servers: &HostsArgs) -> anyhow::Result<Answers> {
     }
     let client = connect(&hosts, options).await?;
     let answers = client.execute(batch).await;
+    let is_unknown = target.as_ref().is_some_and(|it| it.has_unknown_outcomes());
     match target.and_then(|target| target.last_refusal()) {
+        Some(reason) if is_unknown => {
+            bail!("it is unknown whether the command took effect: {reason}")
+        }
         Some(reason) => bail!("refused: {reason}"),
         None => Ok(answers),
     }

@@ -6,7 +6,7 @@ use batchkv_cli::credentials::credentials;
 use batchkv_protocol::limits::PARTITIONS_MAX;
 use batchkv_protocol::{Ownership, PartitionMap};
 use batchkv_targets::{RunSettings, Target};
-use batchkv_workload::{Kind, Spec};
+use batchkv_workload::{Kind, Spec, ValueFormat};
 
 use crate::command::args::{HostsArgs, RunArgs};
 use crate::command::config_error::{ConfigError, wrong};
@@ -25,6 +25,16 @@ pub(crate) fn target(servers: &HostsArgs) -> Result<Option<Target>, ConfigError>
         .map_err(|allowed| wrong("target-options", options.join(","), allowed))
 }
 
+/// The form of the values that the store takes.
+pub(super) fn value_format(servers: &HostsArgs) -> Result<ValueFormat, ConfigError> {
+    let is_text = target(servers)?.is_some_and(|it| it.has_text_values());
+    Ok(if is_text {
+        ValueFormat::Text
+    } else {
+        ValueFormat::Binary
+    })
+}
+
 /// The targets of a run, by the index of their server; none for batchkv.
 pub(super) fn of_run(args: &RunArgs, spec: &Spec) -> Result<Vec<Target>, ConfigError> {
     let Some(target) = target(&args.servers)? else {
@@ -41,7 +51,30 @@ pub(super) fn of_run(args: &RunArgs, spec: &Spec) -> Result<Vec<Target>, ConfigE
     settings.machines.clone_from(&args.store_machines);
     settings.has_deletes = spec.mix().share(Kind::Delete) > 0.0;
     settings.has_conditional_puts = spec.mix().share(Kind::CompareAndSet) > 0.0;
+    settings.only_reads = only_reads(args, spec);
+    settings.key_prefix = spec.keys().prefix().unwrap_or_default().to_owned();
+    settings.value_bytes_max = spec.value_sizes().bytes_max();
+    settings.has_one_connection = args.connections == Some(1);
+    settings.has_other_clients = args.client.clients > 1;
     Ok(target.for_run(&settings))
+}
+
+/// A cache is filled by puts, and a check of histories ends with puts.
+fn only_reads(args: &RunArgs, spec: &Spec) -> bool {
+    let is_read = |kind| matches!(kind, Kind::Read | Kind::Scan);
+    let has_writes = Kind::ALL
+        .into_iter()
+        .any(|kind| !is_read(kind) && spec.mix().share(kind) > 0.0);
+    args.no_load && !has_writes && !args.cache && args.check_linearizability.is_none()
+}
+
+/// See `Config::started_store`.
+pub(super) fn started_store(args: &RunArgs) -> Option<Vec<(u64, u64)>> {
+    let machines = args.store_machines.iter().copied();
+    let memories = args.store_memory_bytes.iter().copied();
+    args.store_name
+        .is_some()
+        .then(|| machines.zip(memories).collect())
 }
 
 /// The settings of a run on another store, by their names in the result files.
@@ -110,7 +143,10 @@ fn check_updates(target: &Target, spec: &Spec) -> Result<(), ConfigError> {
         return Err(wrong("target", target, allowed));
     }
     if spec.mix().share(Kind::CompareAndSet) > 0.0 && spec.has_short_values() {
-        let allowed = "a compare-and-set on another store needs values that identify their write; allowed are 16 bytes and more";
+        let allowed = format!(
+            "a compare-and-set on another store needs values that identify their write; allowed are {} bytes and more",
+            spec.value_format().stamped_bytes_min()
+        );
         return Err(wrong("value-bytes", spec.value_sizes(), allowed));
     }
     Ok(())

@@ -32,7 +32,7 @@ pub(crate) const WORKER_NAME: &str = "worker-";
 /// given up sooner, by the silence of its connections.
 pub(crate) const SETTLE_TIME: Duration = Duration::from_secs(25);
 
-/// How often a worker reports its last answer. The main thread waits as long as answers arrive.
+/// How often a worker reports its progress. The main thread waits as long as answers arrive.
 const PROGRESS_TIME: Duration = Duration::from_millis(500);
 
 /// What the main thread asks for.
@@ -44,6 +44,10 @@ pub(crate) enum Command {
     Survey,
     /// Put the worker's share of the records, set its share of the counters to 0, and look for leftovers.
     Load,
+    /// Send one batch of this size from each task to each server.
+    TryLoad(usize),
+    /// Before the warm-up: batches have this size from now on, because the store is slow.
+    ReduceBatches(usize),
     /// Begin the workload, as warm-up.
     Run,
     /// Measure from this instant on, for so many seconds; then stop.
@@ -174,7 +178,6 @@ async fn follow_commands(
 ) {
     let mut tasks = TaskSet::new(config, Rc::clone(worker), Rc::clone(links));
     let mut progress = interval(PROGRESS_TIME);
-    let report_last_answer = || worker.send(Message::LastAnswer(worker.stats.borrow().last_answer));
     loop {
         let boundary = worker.stats.borrow().boundary();
         let second_over = sleep_until(boundary.unwrap_or_else(never).into());
@@ -184,6 +187,8 @@ async fn follow_commands(
                 Some(Command::SetTasks(count)) => tasks.set_tasks(count),
                 Some(Command::Survey) => tasks.survey(),
                 Some(Command::Load) => tasks.load(),
+                Some(Command::TryLoad(batch_size)) => tasks.try_load(batch_size),
+                Some(Command::ReduceBatches(batch_size)) => tasks.reduce_batches(batch_size),
                 Some(Command::Run) => tasks.warm_up(),
                 Some(Command::Measure(start, secs)) => worker.stats.borrow_mut().measure(start, secs),
                 Some(Command::Count(start)) => tasks.count(start),
@@ -197,15 +202,15 @@ async fn follow_commands(
                 }
                 Some(Command::Finish) => break,
             },
-            Some(_) = tasks.running.join_next() => if tasks.running.is_empty() {
+            Some(_) = tasks.running.join_next() => if tasks.running.is_empty() && !tasks.repeat_failed_steps() {
                 let found = mem::take(&mut worker.stats.borrow_mut().user_records);
                 if found.count > 0 {
                     worker.send(Message::UserRecords(found));
                 }
-                report_last_answer();
+                worker.send(Message::Progress(tasks.progress()));
                 worker.send(Message::Done);
             },
-            _ = progress.tick() => report_last_answer(),
+            _ = progress.tick() => worker.send(Message::Progress(tasks.progress())),
             () = second_over => worker.close_seconds(clock::now()),
         }
     }
@@ -256,7 +261,7 @@ fn totals(worker: &Worker, accounts: Vec<(usize, Account)>) -> WorkerTotals {
         accounts,
         checks: stats.checks,
         increments: *worker.updates.audit.borrow(),
-        examples: std::mem::take(&mut stats.examples),
+        examples: stats.examples.drain(..).map(|(_, words)| words).collect(),
         late: stats.late,
         leftover: stats.leftover,
         written: worker.witness.borrow().written(),

@@ -42,7 +42,7 @@ pub(crate) struct Interval {
     pub(crate) errors: u64,
     /// Values that were damaged, stale or lost.
     pub(crate) wrong_answers: u64,
-    /// The retries on a cluster.
+    /// The retries on a cluster, and the operations of unknown outcome.
     pub(crate) trouble: Trouble,
     /// The number of operations by server, up to the last one that has answered.
     pub(crate) server_ops: Vec<u64>,
@@ -62,7 +62,7 @@ impl Default for Interval {
 }
 
 impl Interval {
-    fn new(latencies: Latencies) -> Self {
+    pub(crate) fn new(latencies: Latencies) -> Self {
         Self {
             counts: Counts::default(),
             errors: 0,

@@ -20,8 +20,10 @@ pub(crate) enum Message {
     Connected(usize),
     /// A second is over.
     Second(Box<FinishedSecond>),
-    /// Twice per second, and before `Done`: when the worker got its last answer.
-    LastAnswer(Instant),
+    /// Twice per second, and before `Done`.
+    Progress(WorkerProgress),
+    /// Another store's reason for one of the first failed operations.
+    StoreError(String),
     /// The connection to the server at this place has failed, as the text says.
     ServerLost(usize, String),
     /// Every task of the stage has ended.
@@ -34,6 +36,17 @@ pub(crate) enum Message {
     Failed(String),
     /// The last message.
     Finished(Box<WorkerTotals>),
+}
+
+/// How far a worker has come.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct WorkerProgress {
+    pub(crate) worker: usize,
+    pub(crate) last_answer: Instant,
+    /// The operations of the whole run that have ended.
+    pub(crate) ended: u64,
+    /// The operations that the current step still waits for. In the workload these are the generated ones.
+    pub(crate) left: u64,
 }
 
 /// What a worker's life came to.

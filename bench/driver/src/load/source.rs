@@ -9,9 +9,11 @@ use batchkv_cpu::with_best_instructions;
 use batchkv_workload::random::Random;
 use batchkv_workload::{FormattedKeys, Identity, Kind, LoadOrder, Operation, Phase, Stream};
 
+use crate::command::config::Config;
 use crate::load::buffer::{Buffer, FillOutcome, ask, ask_one, ask_plain};
 use crate::load::pacing::Open;
 use crate::load::step::{Step, StepKind, wire_key};
+use crate::load::survey;
 use crate::load::worker::Worker;
 use crate::load::worker_stats::Stage;
 
@@ -23,12 +25,13 @@ const _: () = assert!(DRAWN_AHEAD <= FormattedKeys::KEYS_MAX);
 /// The closing part of a run: its tasks a worker, the operations of each, and those in a batch.
 pub(crate) const CLOSING_TASKS: usize = 2;
 const CLOSING_OPERATIONS: usize = 4096;
-pub(crate) const CLOSING_BATCH_SIZE: usize = 8;
+const CLOSING_BATCH_SIZE: usize = 8;
 /// Without histories the closing part only looks for stale reads, with fewer operations per round on the first records.
 const SHORT_CLOSING_OPERATIONS: usize = 128;
 const SHORT_CLOSING_RECORDS: u64 = 16;
 /// Tells its random streams from those of `Phase`.
 const CLOSING_STREAM: u64 = 3;
+const TRIAL_STREAM: u64 = 1 << 32;
 
 /// Where a task's operations come from.
 #[derive(Clone)]
@@ -41,12 +44,35 @@ pub(crate) enum Source {
     Run(Rc<RefCell<Run>>),
     /// Gets of this kind, of records that the worker's tasks divide among them; ends.
     Gets(StepKind, Rc<RefCell<IntoIter<u64>>>),
-    /// Half gets, half puts of the hottest sampled records; ends.
-    Closing {
-        records: Vec<u64>,
-        random: Random,
-        operations: usize,
-    },
+    /// Gets and puts outside the workload, for the closing part or the trial of a load; ends.
+    Mixed(MixedSteps),
+}
+
+/// Gets and puts of random records from a list.
+#[derive(Clone)]
+pub(crate) struct MixedSteps {
+    records: Vec<u64>,
+    put_share: f64,
+    random: Random,
+    /// The operations that are left.
+    operations: usize,
+    pub(crate) batch_size: usize,
+}
+
+impl Iterator for MixedSteps {
+    type Item = (StepKind, u64);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.operations = self.operations.checked_sub(1)?;
+        let is_put = self.random.unit() < self.put_share;
+        let kind = if is_put {
+            StepKind::Update
+        } else {
+            StepKind::Get
+        };
+        let index = self.random.below(self.records.len() as u64);
+        Some((kind, self.records[index as usize]))
+    }
 }
 
 impl Source {
@@ -71,8 +97,44 @@ impl Source {
         })))
     }
 
-    /// Few and small batches, one after the other, so that most operations have an order.
-    pub(crate) fn closing(worker: &Worker, task: u32, round: u64) -> Self {
+    /// The operations that are left, unless the source is endless.
+    pub(crate) fn left(&self) -> Option<usize> {
+        match self {
+            Self::Load(order) | Self::Counters(_, order) => Some(order.borrow().len()),
+            Self::Run(_) => None,
+            Self::Gets(_, records) => Some(records.borrow().len()),
+            Self::Mixed(steps) => Some(steps.operations),
+        }
+    }
+
+    /// One batch for each server, with the workload's share of writes. It neither adds nor removes records, and the workload's
+    /// streams stay untouched.
+    pub(crate) fn trial(config: &Config, task: u32, batch_size: usize) -> Self {
+        let client = config.member.client.into();
+        let mut random = Random::new(&[
+            config.seed,
+            client,
+            task.into(),
+            TRIAL_STREAM + batch_size as u64,
+        ]);
+        let operations = batch_size * config.hosts.len();
+        let write_share = 1.0 - config.spec.mix().share(Kind::Read);
+        let records = (0..operations).map(|_| random.below(config.spec.records()));
+        Self::Mixed(MixedSteps {
+            records: records.collect(),
+            put_share: if survey::overwrites_records(config) {
+                write_share
+            } else {
+                0.0
+            },
+            random,
+            operations,
+            batch_size,
+        })
+    }
+
+    /// Half gets and half puts of the hottest records. The batches are few and small, so that most operations have an order.
+    pub(crate) fn closing(config: &Config, worker: &Worker, task: u32, round: u64) -> Self {
         let hottest = worker.recorder().and_then(|it| it.borrow().hottest());
         let first = 0..worker.spec.records().min(SHORT_CLOSING_RECORDS);
         let (records, operations) = match hottest {
@@ -80,11 +142,14 @@ impl Source {
             None => (first.collect(), SHORT_CLOSING_OPERATIONS),
         };
         let (client, task) = (worker.client.into(), task.into());
-        Self::Closing {
+        let batch_size_max = config.reduction.map_or(usize::MAX, |_| config.batch_size);
+        Self::Mixed(MixedSteps {
             operations: if records.is_empty() { 0 } else { operations },
             records,
+            put_share: 0.5,
             random: Random::new(&[worker.seed, client, task, CLOSING_STREAM + round]),
-        }
+            batch_size: CLOSING_BATCH_SIZE.min(batch_size_max),
+        })
     }
 }
 

@@ -4,7 +4,7 @@
 
 use batchkv_protocol::record::parse_number;
 use batchkv_workload::counters::FIRST_RECORD;
-use batchkv_workload::{Kind, Spec, values};
+use batchkv_workload::{Kind, Spec, ValueFormat};
 
 use crate::command::config::Config;
 
@@ -33,6 +33,11 @@ impl UserRecords {
         });
     }
 
+    pub(crate) fn add_unread(&mut self, record: u64) {
+        self.add(record);
+        self.has_unread = true;
+    }
+
     pub(crate) fn merge(&mut self, other: Self) {
         self.count += other.count;
         self.has_unread |= other.has_unread;
@@ -40,10 +45,9 @@ impl UserRecords {
     }
 }
 
-/// The first records that the run may overwrite or delete.
-pub(crate) fn records(config: &Config) -> impl Iterator<Item = u64> + use<> {
-    let spec = &config.spec;
-    let has = |kind| spec.mix().share(kind) > 0.0;
+/// Whether the run writes the records below `--records`, and not only new ones.
+pub(crate) fn overwrites_records(config: &Config) -> bool {
+    let has = |kind| config.spec.mix().share(kind) > 0.0;
     let writes = [
         Kind::Update,
         Kind::ReadModifyWrite,
@@ -51,9 +55,18 @@ pub(crate) fn records(config: &Config) -> impl Iterator<Item = u64> + use<> {
         Kind::Delete,
     ];
     // A check of histories ends with puts.
-    let is_writing = config.load || config.watch_list.is_some() || writes.into_iter().any(has);
-    let first = if is_writing { 0 } else { spec.records() };
-    let end = if has(Kind::Insert) {
+    config.load || config.watch_list.is_some() || writes.into_iter().any(has)
+}
+
+/// The first records that the run may overwrite or delete.
+pub(crate) fn records(config: &Config) -> impl Iterator<Item = u64> + use<> {
+    let spec = &config.spec;
+    let first = if overwrites_records(config) {
+        0
+    } else {
+        spec.records()
+    };
+    let end = if spec.mix().share(Kind::Insert) > 0.0 {
         u64::MAX
     } else {
         spec.records()
@@ -73,5 +86,9 @@ pub(super) fn is_of_benchmark(spec: &Spec, record: u64, value: &[u8]) -> bool {
     if record >= FIRST_RECORD {
         return parse_number(value).is_some_and(|count| count >= 0);
     }
-    values::check(spec.keys().key(record).hash(), value).is_ok()
+    let key_hash = spec.keys().key(record).hash();
+    let formats = [ValueFormat::Binary, ValueFormat::Text];
+    formats
+        .into_iter()
+        .any(|format| format.check(key_hash, value).is_ok())
 }

@@ -22,7 +22,7 @@ use crate::load::inflight_window::InflightWindow;
 use crate::load::pacing::{Open, Pacing};
 use crate::load::request::{LazyGeneration, Request};
 use crate::load::send_spacing::SendSpacing;
-use crate::load::source::{CLOSING_BATCH_SIZE, Source};
+use crate::load::source::Source;
 use crate::load::step::StepKind;
 use crate::load::survey;
 use crate::load::wave_queue::WaveQueue;
@@ -91,13 +91,13 @@ impl Task {
         extent: Extent,
     ) -> Self {
         let pairs = worker.spec.mix().share(Kind::ReadModifyWrite) > 0.0;
-        let full_steps = match source {
-            Source::Load(_) | Source::Counters(..) => worker.batch_size.max(LOAD_BATCH_SIZE_MIN),
-            Source::Closing { .. } => CLOSING_BATCH_SIZE,
+        let full_steps = match &source {
+            Source::Load(_) | Source::Counters(..) => config.batch_size.max(LOAD_BATCH_SIZE_MIN),
+            Source::Mixed(steps) => steps.batch_size,
             // Room for both halves of a read-modify-write is left.
-            Source::Run { .. } => worker.batch_size - usize::from(pairs),
+            Source::Run { .. } => config.batch_size - usize::from(pairs),
             Source::Gets(StepKind::SurveyGet, _) => survey::batch_size(config),
-            Source::Gets(..) => worker.batch_size,
+            Source::Gets(..) => config.batch_size,
         };
         let is_run = matches!(source, Source::Run(_));
         let share = |operations| Rc::new(InflightBudget::share(operations, task, config.tasks));
@@ -202,18 +202,7 @@ impl Task {
                 let gets = records.by_ref().map(|record| (*kind, record));
                 ask_all(&worker, &mut self.buffers, self.full_steps, gets)
             }
-            Source::Closing {
-                records,
-                random,
-                operations,
-            } => {
-                let steps = std::iter::from_fn(|| {
-                    *operations = operations.checked_sub(1)?;
-                    let kind = [StepKind::Get, StepKind::Update][random.below(2) as usize];
-                    Some((kind, records[random.below(records.len() as u64) as usize]))
-                });
-                ask_all(&worker, &mut self.buffers, self.full_steps, steps)
-            }
+            Source::Mixed(steps) => ask_all(&worker, &mut self.buffers, self.full_steps, steps),
             Source::Run(_) if self.is_lazy => FillOutcome::Lazy,
             Source::Run(run) => {
                 let mut run = run.borrow_mut();

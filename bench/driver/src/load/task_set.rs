@@ -9,24 +9,32 @@ use std::time::{Duration, Instant};
 
 use batchkv_workload::LoadOrder;
 use tokio::task::JoinSet;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 
 use crate::clock;
 use crate::command::config::Config;
+use crate::command::load_size::Reduction;
+use crate::history::read_sample::ReadSample;
 use crate::load::connections::WorkerConnections;
 use crate::load::extent::Extent;
 use crate::load::leftovers;
 use crate::load::pacing::{Open, Pacing};
+use crate::load::report::{Message, WorkerProgress};
 use crate::load::schedule::Schedule;
 use crate::load::source::{CLOSING_TASKS, Source};
-use crate::load::step::StepKind;
+use crate::load::step::{Step, StepKind};
 use crate::load::survey;
 use crate::load::task::Task;
 use crate::load::worker::Worker;
 use crate::load::worker_stats::Stage;
+use crate::terminal::counted;
 
 /// Records that a client reads back, unless it is to audit all.
 const READ_BACK_MAX: usize = 1 << 16;
+/// Failed steps outside the workload are repeated until this many rounds in a row have brought no success.
+const FRUITLESS_ROUNDS_MAX: u32 = 10;
+/// Each such round lengthens the pause before the next one by this time.
+const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct TaskSet {
     config: Config,
@@ -35,6 +43,11 @@ pub(super) struct TaskSet {
     pub(super) running: JoinSet<()>,
     /// The sources of the warm-up. Their inserts that are drawn and not yet sent must not get lost.
     sources: Vec<Source>,
+    /// The worker's count of ended operations at which the current step is done; `None` in the workload.
+    planned_end: Option<u64>,
+    /// The number of steps that the last round has repeated, and the rounds in a row in which all failed again.
+    repeated_steps: usize,
+    fruitless_rounds: u32,
 }
 
 impl TaskSet {
@@ -45,6 +58,9 @@ impl TaskSet {
             links,
             running: JoinSet::new(),
             sources: Vec::new(),
+            planned_end: None,
+            repeated_steps: 0,
+            fruitless_rounds: 0,
         }
     }
 
@@ -52,6 +68,97 @@ impl TaskSet {
     pub(super) fn set_tasks(&mut self, tasks: u32) {
         self.config.tasks = tasks;
         self.config.loading_tasks = tasks;
+    }
+
+    /// The default load has batches of this size from now on, because the store is slow.
+    pub(super) fn reduce_batches(&mut self, batch_size: usize) {
+        self.config.batch_size = batch_size;
+        self.config.reduction = Some(Reduction::SlowStore);
+        self.worker.sample.replace(ReadSample::new(&self.config));
+    }
+
+    pub(super) fn progress(&self) -> WorkerProgress {
+        let stats = self.worker.stats.borrow();
+        let planned_left = self.planned_end.map(|end| end.saturating_sub(stats.ended));
+        WorkerProgress {
+            worker: self.worker.index(),
+            last_answer: stats.last_answer,
+            ended: stats.ended,
+            left: planned_left.unwrap_or(stats.in_progress()),
+        }
+    }
+
+    /// Call it when all tasks have ended. Returns whether the step goes on, to repeat operations that have failed.
+    pub(super) fn repeat_failed_steps(&mut self) -> bool {
+        let failed = self.worker.failed_steps.take();
+        let is_fruitless = failed.len() == mem::take(&mut self.repeated_steps);
+        self.fruitless_rounds = if is_fruitless {
+            self.fruitless_rounds + 1
+        } else {
+            0
+        };
+        self.planned_end = None;
+        if failed.is_empty() || self.worker.is_stopping() {
+            self.fruitless_rounds = 0;
+            return false;
+        }
+        if self.fruitless_rounds == FRUITLESS_ROUNDS_MAX {
+            self.give_up(&failed);
+            return false;
+        }
+        self.repeated_steps = failed.len();
+        let pause = ROUND_PAUSE * self.fruitless_rounds;
+        for kind in [
+            StepKind::Load,
+            StepKind::SurveyGet,
+            StepKind::Get,
+            StepKind::CounterGet,
+        ] {
+            let records = failed
+                .iter()
+                .filter(|step| step.is(kind))
+                .map(|step| step.record());
+            let source = Source::gets(kind, records.collect());
+            self.plan(&source);
+            let number = self.worker.index() as u32;
+            let task = self.task(number, source, Pacing::Closed, Extent::Unlimited);
+            self.running.spawn_local(async move {
+                if !pause.is_zero() {
+                    sleep(pause).await;
+                }
+                task.run().await;
+            });
+        }
+        true
+    }
+
+    fn give_up(&self, failed: &[Step]) {
+        if failed[0].is(StepKind::SurveyGet) {
+            let found = &mut self.worker.stats.borrow_mut().user_records;
+            return failed
+                .iter()
+                .for_each(|step| found.add_unread(step.record()));
+        }
+        let server = self.worker.owner(failed[0].partition());
+        let why = format!(
+            "{} failed {FRUITLESS_ROUNDS_MAX} times in a row, among them {}: {}",
+            counted(failed.len(), "record"),
+            self.worker.record_text(failed[0].record()),
+            self.worker.store_refusal(server).unwrap_or_default(),
+        );
+        if failed[0].is(StepKind::Load) {
+            return self.worker.load_failed(&why);
+        }
+        let text = format!("Every written record must be read back, but {why}.");
+        self.worker.send(Message::Failed(text));
+    }
+
+    /// Sends one batch of this size from each task to each server, to see how long the store needs for it.
+    pub(super) fn try_load(&mut self, batch_size: usize) {
+        self.worker.stats.borrow_mut().stop(clock::now());
+        for number in self.numbers(self.config.tasks) {
+            self.spawn_planned(number, Source::trial(&self.config, number, batch_size));
+        }
     }
 
     pub(super) fn survey(&mut self) {
@@ -66,7 +173,7 @@ impl TaskSet {
         let index = self.worker.index();
         self.worker.begin(Stage::Load);
         let sought = leftovers::sought(&self.config, index);
-        self.spawn_closed(index as u32, Source::gets(StepKind::LeftoverGet, sought));
+        self.spawn_planned(index as u32, Source::gets(StepKind::LeftoverGet, sought));
         if self.config.load {
             let order = LoadOrder::new(self.config.spec.records(), self.config.share(index));
             self.spawn_loaders(&Source::Load(Rc::new(RefCell::new(order))));
@@ -127,7 +234,10 @@ impl TaskSet {
     pub(super) fn close(&mut self, round: u64) {
         self.worker.begin_closing();
         for number in self.numbers(u32::MAX).take(CLOSING_TASKS) {
-            self.spawn_closed(number, Source::closing(&self.worker, number, round));
+            self.spawn_planned(
+                number,
+                Source::closing(&self.config, &self.worker, number, round),
+            );
         }
     }
 
@@ -142,9 +252,22 @@ impl TaskSet {
 
     /// Starts the worker's share of the loading tasks, which use up `source` together.
     fn spawn_loaders(&mut self, source: &Source) {
+        self.plan(source);
         for number in self.numbers(self.config.loading_tasks) {
             self.spawn_closed(number, source.clone());
         }
+    }
+
+    /// Starts a task that has `source` to itself.
+    fn spawn_planned(&mut self, number: u32, source: Source) {
+        self.plan(&source);
+        self.spawn_closed(number, source);
+    }
+
+    /// Adds the source's operations to those of the current step.
+    fn plan(&mut self, source: &Source) {
+        let start = self.planned_end.unwrap_or(self.worker.stats.borrow().ended);
+        self.planned_end = source.left().map(|left| start + left as u64);
     }
 
     fn spawn_closed(&mut self, number: u32, source: Source) {

@@ -14,6 +14,7 @@ use batchkv_protocol::{Answer, Ownership, Refusal};
 use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::cluster::Trouble;
 use batchkv_report::measurement::counts::Kinds;
+use batchkv_report::verdict::ExampleKind;
 use batchkv_targets::Target;
 use batchkv_workload::random::Random;
 use batchkv_workload::{
@@ -59,7 +60,6 @@ pub(crate) struct Worker {
     pub(crate) seed: u64,
     pub(crate) client: u32,
     pub(crate) run: u16,
-    pub(crate) batch_size: usize,
     pub(crate) verify: bool,
     /// Operations arrive by a schedule, at which tasks are woken.
     pub(crate) timer: Option<Rc<PreciseTimer>>,
@@ -74,6 +74,10 @@ pub(crate) struct Worker {
     pub(crate) presence: Option<Arc<Presence>>,
     /// Whether records are deleted.
     pub(crate) deletes: bool,
+    /// Whether every get must find its record, unless that has expired.
+    pub(crate) has_every_record: bool,
+    /// The steps outside the workload that have an unknown outcome, and so must be repeated.
+    pub(crate) failed_steps: RefCell<Vec<Step>>,
     pub(crate) inserts: RefCell<Inserts>,
     pub(super) updates: UpdateState,
     /// Present with --check-linearizability, in an audit, and once what was written is read back.
@@ -119,6 +123,7 @@ impl Worker {
     ) -> Self {
         let writer = config.share(index).writer();
         let (servers, seed) = (config.hosts.len(), config.seed ^ run);
+        let deletes = config.spec.mix().share(Kind::Delete) > 0.0;
         // Values name a run by fewer bits.
         let run = run as u16;
         Self {
@@ -127,7 +132,6 @@ impl Worker {
             seed: config.seed,
             client: config.member.client,
             run,
-            batch_size: config.batch_size,
             verify: config.verify,
             timer: None,
             writer: RefCell::new(Writer::new(run, writer)),
@@ -136,7 +140,9 @@ impl Worker {
             watch: RefCell::new(Random::new(&[seed, WATCH_STREAM, writer.into()])),
             sample: RefCell::new(ReadSample::new(config)),
             presence,
-            deletes: config.spec.mix().share(Kind::Delete) > 0.0,
+            deletes,
+            has_every_record: config.load && !deletes && config.levels.is_linearizable(),
+            failed_steps: RefCell::default(),
             recorder: recorder(config, index, writer)
                 .map_or_else(OnceCell::new, |it| RefCell::new(it).into()),
             ends: RefCell::new(WriteWatermarks::new(clock::now())),
@@ -336,7 +342,7 @@ impl Worker {
         let mut trouble = cluster.map_or(Trouble::default(), |cluster| cluster.take_trouble());
         let mut stats = self.stats.borrow_mut();
         while let Some(mut closed) = stats.close(now, volume) {
-            closed.interval.trouble = mem::take(&mut trouble);
+            closed.interval.trouble.add(&mem::take(&mut trouble));
             self.send(Message::Second(Box::new(closed)));
         }
         // An open loop goes on until all that arrived in the window is sent.
@@ -398,7 +404,31 @@ impl Worker {
         format!("record {record} (key '{}')", self.spec.keys().key(record))
     }
 
-    /// Another store's own reason for its latest refusal.
+    /// Keeps the first faults of each kind in words. Returns whether it has kept this one.
+    #[cold]
+    pub(crate) fn example(
+        &self,
+        kind: ExampleKind,
+        record: u64,
+        detail: impl FnOnce() -> String,
+    ) -> bool {
+        let words = || format!("{}{}{}", self.record_text(record), kind.words(), detail());
+        self.stats.borrow_mut().example_of(kind, words)
+    }
+
+    /// An operation has failed at `server`. Shows another store's own reason, and returns whether there is one.
+    #[cold]
+    pub(crate) fn store_failed(&self, kind: ExampleKind, server: usize, record: u64) -> bool {
+        let Some(reason) = self.store_refusal(server) else {
+            return false;
+        };
+        if self.example(kind, record, || reason.clone()) {
+            self.send(Message::StoreError(reason));
+        }
+        true
+    }
+
+    /// Another store's own reason for its latest failed operation.
     pub(crate) fn store_refusal(&self, server: usize) -> Option<String> {
         self.targets.get(server)?.last_refusal()
     }

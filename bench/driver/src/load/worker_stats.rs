@@ -2,20 +2,24 @@
 //!
 //! Seconds are exact multiples from a stage's start, and an answer counts in the second in which it
 //! was decoded: whoever brings answers brings the time, and closes the seconds that are over. The
-//! sums of a second go to the main thread whole, with their histogram.
+//! sums of a second go to the main thread whole, with their histograms.
+//!
+//! A worker has two sets of histograms, of about a megabyte each. While the main thread still has the other one, a second brings only
+//! the buckets that have values. So a main thread that gets little CPU time costs no memory, and catches up.
 
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use batchkv_report::measurement::counts::{Checks, Counts, Offered};
-use batchkv_report::measurement::latency::Latencies;
+use batchkv_report::measurement::latency::{Latencies, SparseLatencies};
+use batchkv_report::verdict::ExampleKind;
 
 use crate::load::interval::{Interval, Volume};
 use crate::load::survey::UserRecords;
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Faults that are kept in words.
+/// Faults of each kind that are kept in words.
 const EXAMPLES_MAX: usize = 3;
 
 /// The parts of a run.
@@ -49,13 +53,13 @@ impl Default for SpareInterval {
 }
 
 impl SpareInterval {
-    pub(crate) fn refill(&self, used: Interval) {
+    fn refill(&self, used: Interval) {
         let fresh = Interval::reusing(used.latencies);
         *self.lock() = Some(fresh);
     }
 
-    fn take(&self) -> Interval {
-        self.lock().take().unwrap_or_default()
+    fn take(&self) -> Option<Interval> {
+        self.lock().take()
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Interval>> {
@@ -84,9 +88,11 @@ pub(crate) struct WorkerStats {
     /// Up to here they are in the open second's `progress_nanos`.
     progress_end: Instant,
     pub(crate) last_answer: Instant,
+    /// The operations of the whole run that have ended with an answer, a refusal or an unknown outcome.
+    pub(crate) ended: u64,
     /// From the first to the last request.
     pub(crate) checks: Checks,
-    pub(crate) examples: Vec<String>,
+    pub(crate) examples: Vec<(ExampleKind, String)>,
     /// The first record of an earlier run that was found.
     pub(crate) leftover: Option<u64>,
     /// The findings of the survey, until they are reported.
@@ -104,7 +110,31 @@ pub(crate) struct FinishedSecond {
     /// False for what was of the warm-up's last second when the window began.
     pub(crate) whole: bool,
     pub(crate) interval: Interval,
-    pub(crate) spare: SpareInterval,
+    pub(crate) latencies: SecondLatencies,
+}
+
+/// Where the latencies of a finished second are.
+#[derive(Debug)]
+pub(crate) enum SecondLatencies {
+    /// In its interval, whose histograms then return to the worker by this way.
+    Whole(SpareInterval),
+    Sparse(Box<SparseLatencies>),
+}
+
+impl FinishedSecond {
+    pub(crate) fn add_to(&self, sum: &mut Interval) {
+        sum.add(&self.interval);
+        if let SecondLatencies::Sparse(latencies) = &self.latencies {
+            sum.latencies.add_sparse(latencies);
+        }
+    }
+
+    /// Gives the worker its histograms back.
+    pub(crate) fn recycle(self) {
+        if let SecondLatencies::Whole(spare) = self.latencies {
+            spare.refill(self.interval);
+        }
+    }
 }
 
 impl WorkerStats {
@@ -120,6 +150,7 @@ impl WorkerStats {
             in_progress: 0,
             progress_end: now,
             last_answer: now,
+            ended: 0,
             checks: Checks::default(),
             examples: Vec::new(),
             leftover: None,
@@ -181,7 +212,7 @@ impl WorkerStats {
         if self.stage == Stage::Measured {
             self.late = self.late.max((now - boundary, now));
         }
-        let mut interval = mem::replace(&mut self.open, self.spare.take());
+        let (mut interval, latencies) = self.take_open();
         interval.volume = volume.since(&self.volume_before);
         self.volume_before = volume;
         let whole = boundary == self.second_end();
@@ -191,7 +222,7 @@ impl WorkerStats {
             second: self.seconds,
             whole,
             interval,
-            spare: self.spare.clone(),
+            latencies,
         };
         match (self.stage, self.span) {
             (Stage::WarmUp, Some((start, _))) if boundary == start => {
@@ -201,6 +232,25 @@ impl WorkerStats {
             _ => {}
         }
         Some(closed)
+    }
+
+    /// Replaces the open second by an empty one.
+    fn take_open(&mut self) -> (Interval, SecondLatencies) {
+        if let Some(spare) = self.spare.take() {
+            let way_back = SecondLatencies::Whole(self.spare.clone());
+            return (mem::replace(&mut self.open, spare), way_back);
+        }
+        let mut histograms = mem::replace(&mut self.open.latencies, Latencies::nothing());
+        let sparse = SecondLatencies::Sparse(Box::new(histograms.take_sparse()));
+        (
+            mem::replace(&mut self.open, Interval::new(histograms)),
+            sparse,
+        )
+    }
+
+    /// The operations that were generated, and have not ended.
+    pub(crate) fn in_progress(&self) -> u64 {
+        self.in_progress
     }
 
     /// Notes operations that were generated by `now`, and how long ago altogether.
@@ -231,9 +281,10 @@ impl WorkerStats {
         let ops = gain.counts.ops();
         self.last_answer = now;
         self.progress(now);
-        self.in_progress = self
-            .in_progress
-            .saturating_sub(ops + gain.checks.errors + gain.unsettled);
+        let ended = ops + gain.checks.errors + gain.unsettled;
+        self.ended += ended;
+        self.in_progress = self.in_progress.saturating_sub(ended);
+        self.open.trouble.unknown += gain.unsettled;
         self.open.counts.add(&gain.counts);
         self.open.errors += gain.checks.errors;
         self.open.wrong_answers += gain.checks.damaged + gain.checks.stale + gain.checks.lost;
@@ -244,12 +295,21 @@ impl WorkerStats {
         &mut self.open.latencies
     }
 
-    /// Keeps the first faults in words.
+    /// Keeps the first wrong values in words.
     #[cold]
     pub(crate) fn example(&mut self, words: impl FnOnce() -> String) {
-        if self.examples.len() < EXAMPLES_MAX {
-            self.examples.push(words());
+        self.example_of(ExampleKind::WrongValue, words);
+    }
+
+    /// Keeps the first faults of a kind in words. Returns whether it has kept this one.
+    #[cold]
+    pub(crate) fn example_of(&mut self, kind: ExampleKind, words: impl FnOnce() -> String) -> bool {
+        let kept = self.examples.iter().filter(|(known, _)| *known == kind);
+        let is_wanted = kept.count() < EXAMPLES_MAX;
+        if is_wanted {
+            self.examples.push((kind, words()));
         }
+        is_wanted
     }
 }
 
@@ -302,9 +362,36 @@ mod tests {
         used.latencies.record(LatencyPart::Total, SECOND, 1);
         let spare = SpareInterval::default();
         spare.refill(used);
-        let next = spare.take();
+        let next = spare.take().unwrap();
         assert_eq!(next.counts.reads, 0);
         assert_eq!(next.latencies, Latencies::default());
+    }
+
+    #[test]
+    fn seconds_that_wait_for_the_main_thread_have_no_histograms_and_lose_no_latency() {
+        let t0 = Instant::now();
+        let mut stats = WorkerStats::new(t0);
+        stats.begin(Stage::WarmUp, t0, Volume::default());
+        let mut expected = Latencies::default();
+        let mut sum = Interval::default();
+        for second in 1..=3 {
+            for latencies in [stats.add(t0, 0, &gain(2)), &mut expected] {
+                latencies.record(LatencyPart::Total, SECOND / second, 2);
+                latencies.record_kind(batchkv_workload::Kind::Read, SECOND / second, 2);
+            }
+            let closed = stats
+                .close(t0 + SECOND * second, Volume::default())
+                .unwrap();
+            let slots = closed
+                .interval
+                .latencies
+                .of(LatencyPart::Total)
+                .distinct_values();
+            assert_eq!(slots < 100, second > 1);
+            closed.add_to(&mut sum);
+        }
+        assert_eq!(sum.counts.reads, 6);
+        assert_eq!(sum.latencies, expected);
     }
 
     #[test]

@@ -15,6 +15,8 @@ const PROBES: f64 = 60.0;
 /// The bounds of the mean time between two probes.
 const INTERVAL_SECS_MIN: f64 = 0.05;
 const INTERVAL_SECS_MAX: f64 = 0.5;
+/// The probes of a slow store take at most this part of its time, judged by the fastest one.
+const BUSY_SHARE_MAX: f64 = 0.01;
 
 /// The probes of the client, then those of each server.
 #[derive(Debug, Default)]
@@ -53,7 +55,9 @@ async fn probe(
     mut random: Random,
     delays: Arc<Mutex<Delays>>,
 ) {
+    let mut fastest_secs = None;
     loop {
+        let mean_secs = mean_secs.max(fastest_secs.unwrap_or(0.0) / BUSY_SHARE_MAX);
         // Random intervals do not follow the period of a throttle.
         let interval = Duration::from_secs_f64(2.0 * mean_secs * random.unit());
         let mut due = Instant::now() + interval;
@@ -63,6 +67,8 @@ async fn probe(
             if line.detailed_status().await.is_err() {
                 return;
             }
+            let secs = due.elapsed().as_secs_f64();
+            fastest_secs = Some(fastest_secs.map_or(secs, |fastest: f64| fastest.min(secs)));
         }
         if let Ok(mut delays) = delays.lock() {
             delays.add(due.elapsed().as_secs_f64());

@@ -13,6 +13,10 @@ use crate::load::control::Command;
 const SHORT_CLOSING_ROUNDS: u64 = 6;
 /// A round sends for at most this long.
 const SHORT_ROUND_TIME: Duration = Duration::from_millis(50);
+/// On a slow store no further round begins after this time.
+const SHORT_CLOSING_TIME: Duration = Duration::from_secs(2);
+/// The closing part with histories sends for at most this long. A slow store then has shorter histories.
+const CLOSING_TIME: Duration = Duration::from_secs(8);
 
 impl Run {
     /// Reads the written records, or a sample of them, after all writes: every acknowledged write must be there.
@@ -20,6 +24,8 @@ impl Run {
         if self.is_ending() || !self.config.verify {
             return;
         }
+        self.progress
+            .begin(if self.config.audit { "audit" } else { "reread" });
         self.command(Command::ReadBack);
         self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
     }
@@ -29,9 +35,8 @@ impl Run {
         if self.is_ending() {
             return;
         }
-        self.command(Command::Close { round: 0 });
-        // Hundreds of batches follow each other, so a slow link or disk takes far longer than one request does.
-        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+        self.progress.begin("closing");
+        self.closing_round(0, CLOSING_TIME).await;
         self.meet(BarrierPoint::CLOSED).await;
     }
 
@@ -47,15 +52,23 @@ impl Run {
         if !(overwrites && config.verify && config.levels.is_linearizable()) {
             return;
         }
+        self.progress.begin("closing");
         for round in 0..SHORT_CLOSING_ROUNDS {
-            if self.is_ending() {
+            // Two rounds let each worker read after the writes of the others.
+            let is_late = round >= 2 && self.progress.began().elapsed() > SHORT_CLOSING_TIME;
+            if self.is_ending() || is_late {
                 return;
             }
-            self.command(Command::Close { round });
-            let end = Instant::now() + SHORT_ROUND_TIME;
-            while self.done < self.workers.len() && self.event(Some(end)).await {}
-            self.broadcast(Command::Stop);
-            self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+            self.closing_round(round, SHORT_ROUND_TIME).await;
         }
+    }
+
+    /// Sends closing batches for at most `time`, and waits for their answers.
+    async fn closing_round(&mut self, round: u64, time: Duration) {
+        self.command(Command::Close { round });
+        let end = Instant::now() + time;
+        while self.done < self.workers.len() && !self.is_ending() && self.event(Some(end)).await {}
+        self.broadcast(Command::Stop);
+        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
     }
 }

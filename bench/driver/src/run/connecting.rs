@@ -29,6 +29,7 @@ impl Run {
         let workers = (0..config.threads).map(start).collect::<Result<_, _>>();
         self.workers = workers.context("a worker's thread cannot be started")?;
         self.reports = reports;
+        self.no_workers = None;
         self.intervals = IntervalAggregator::of(&config);
         self.exposition().connections = 0;
         self.done = 0;
@@ -78,10 +79,30 @@ impl Run {
             .connect(&self.config, &self.outcome.roster, id)
             .await;
         snapshots.look(false).await;
-        match memory_estimate::hopeless(&self.config, snapshots.first_told().as_deref()) {
-            Some(reason) => bail!("{reason}"),
-            None => Ok(()),
+        Ok(())
+    }
+
+    /// # Errors
+    /// When the records cannot fit the servers' memory. Another store that may use a disk only gets a warning.
+    pub(super) fn check_memory(&self) -> anyhow::Result<()> {
+        let snapshots = &self.outcome.snapshots;
+        if !self.config.has_targets() {
+            return match memory_estimate::hopeless(&self.config, snapshots.first_told().as_deref())
+            {
+                Some(reason) => bail!("{reason}"),
+                None => Ok(()),
+            };
         }
+        let Some(reason) = memory_estimate::beyond_store_memory(&self.config) else {
+            return Ok(());
+        };
+        if memory_estimate::is_in_memory(&snapshots.settings(0)) {
+            bail!("{reason}");
+        }
+        say(format_args!(
+            "warning: unless the store keeps its records on a disk, the load cannot succeed: {reason}"
+        ));
+        Ok(())
     }
 
     /// `None` if the load already suits the servers.

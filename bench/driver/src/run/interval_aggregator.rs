@@ -70,7 +70,7 @@ impl IntervalAggregator {
             .resize_with(known, || (0, self.spare.take().unwrap_or_default()));
         let (delivered, sum) = &mut self.seconds[second - 1];
         *delivered += 1;
-        sum.add(&closed.interval);
+        closed.add_to(sum);
         if *delivered < self.workers {
             return None;
         }
@@ -182,6 +182,7 @@ impl IntervalAggregator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::load::worker_stats::SecondLatencies;
 
     fn second(stage: Stage, second: u64, reads: u64) -> FinishedSecond {
         let mut interval = Interval::default();
@@ -192,7 +193,7 @@ mod tests {
             second,
             whole: true,
             interval,
-            spare: Default::default(),
+            latencies: SecondLatencies::Whole(Default::default()),
         }
     }
 

@@ -10,13 +10,36 @@ use crate::terminal::grouped;
 const MIB: f64 = (1_u64 << 20) as f64;
 const GIB: f64 = (1_u64 << 30) as f64;
 
+/// The stores that keep all records in memory, by the start of the name that they tell.
+const IN_MEMORY: [&str; 2] = ["Redis ", "Valkey "];
+
 /// The reason why a load cannot succeed; `None` when it may. The estimate covers only keys and values. An engine's overhead and
 /// an uneven distribution over the servers show when a server refuses the first put.
 pub(super) fn hopeless(config: &Config, servers: Option<&[&FullStatus]>) -> Option<String> {
     let records = config.spec.records();
     let needed_bytes = records as f64 * config.spec.record_bytes();
     let room_bytes = room(servers.filter(|_| config.load)?)?;
-    too_much(records, needed_bytes, room_bytes)
+    too_much(records, needed_bytes, room_bytes, " and their --max-memory")
+}
+
+/// As [`hopeless`], for another store that the launcher has started. Shards on one machine share its memory.
+pub(super) fn beyond_store_memory(config: &Config) -> Option<String> {
+    let machines: BTreeMap<u64, u64> = config.started_store.iter().flatten().copied().collect();
+    if machines.is_empty() || !config.load {
+        return None;
+    }
+    let records = config.spec.records();
+    let needed_bytes = records as f64 * config.spec.record_bytes();
+    too_much(records, needed_bytes, machines.values().sum(), "")
+}
+
+/// Whether a store with these settings certainly keeps its records in memory. Stores with a disk imitate Redis' name, but not
+/// its settings. memcached evicts instead of growing, which also fails the run.
+pub(super) fn is_in_memory(settings: &BTreeMap<String, String>) -> bool {
+    let name = settings.get("store").map_or("", String::as_str);
+    let is_redis =
+        IN_MEMORY.iter().any(|it| name.starts_with(it)) && settings.contains_key("io-threads");
+    is_redis || settings.contains_key("maxbytes")
 }
 
 /// The number of bytes that all servers together can hold; `None` if a server does not report its memory. Servers on one
@@ -36,12 +59,12 @@ fn room(servers: &[&FullStatus]) -> Option<u64> {
     Some(machines.values().fold(0, add))
 }
 
-fn too_much(records: u64, needed_bytes: f64, room_bytes: u64) -> Option<String> {
+fn too_much(records: u64, needed_bytes: f64, room_bytes: u64, other_limit: &str) -> Option<String> {
     let room = room_bytes as f64;
     (needed_bytes > room).then(|| {
         format!(
             "the keys and values of {} records are {}, but all servers together can hold {} at most, by the \
-             memory of their machines and their --max-memory; load fewer records (--records) or shorter values \
+             memory of their machines{other_limit}; load fewer records (--records) or shorter values \
              (--value-bytes)",
             grouped(records),
             size_text(needed_bytes),
@@ -89,13 +112,13 @@ mod tests {
 
     #[test]
     fn a_data_set_larger_than_memory_is_refused() {
-        assert_eq!(too_much(1_000_000, 135e6, 1 << 30), None);
+        assert_eq!(too_much(1_000_000, 135e6, 1 << 30, ""), None);
         assert!(
-            too_much(200_000, 27e6, 16 << 20)
+            too_much(200_000, 27e6, 16 << 20, "")
                 .unwrap()
                 .contains("hold 16.00 MiB")
         );
-        let text = too_much(1_000_000_000, 137e9, 16 << 30).unwrap();
+        let text = too_much(1_000_000_000, 137e9, 16 << 30, "").unwrap();
         for words in [
             "1,000,000,000 records are 127.59 GiB",
             "hold 16.00 GiB",

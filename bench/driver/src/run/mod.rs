@@ -3,10 +3,14 @@
 pub(crate) mod build_results;
 mod closing;
 mod connecting;
+pub(crate) mod contract;
 pub(crate) mod end_signals;
 pub(crate) mod interval_aggregator;
+pub(crate) mod load_trial;
+mod meeting;
 mod memory_estimate;
 pub(crate) mod overwrite_guard;
+mod progress;
 mod run_outcome;
 mod server_shares;
 
@@ -26,7 +30,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{sleep_until, timeout};
 
-use crate::client_barrier::barrier::{Barrier, BarrierError, BarrierPoint, PeerDeparture};
+use crate::client_barrier::barrier::{Barrier, BarrierPoint, PeerDeparture};
 use crate::clock::{never, unix_secs};
 use crate::command::config::Config;
 use crate::command::config_error::ConfigError;
@@ -41,6 +45,7 @@ use crate::observation::sampling::ResourceSampling;
 use crate::run::build_results::results;
 use crate::run::end_signals::EndSignals;
 use crate::run::interval_aggregator::IntervalAggregator;
+use crate::run::progress::Progress;
 use crate::run::run_outcome::RunOutcome;
 use crate::terminal::{counted, grouped, say};
 
@@ -52,6 +57,11 @@ const DRAIN_TIME: Duration = Duration::from_secs(5);
 const TARGET_DRAIN_TIME: Duration = Duration::from_secs(25);
 /// The longest time for which a client waits after its window, although answers still arrive.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// The time for another store's answers when a run ends before its workload. It may need minutes for the queued records.
+const LOADING_DRAIN_TIME: Duration = Duration::from_secs(2);
+/// The terminal shows this many different errors of another store.
+const STORE_ERRORS_MAX: usize = 3;
 
 /// If a deadline is noticed this late, the client itself did not run in the meantime.
 const STOPPED_TIME: Duration = Duration::from_secs(1);
@@ -83,14 +93,9 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
     // The sample of recorded records depends on the run's id, which is unknown before the clients meet.
     config.draw_watch_list(id);
     let config = Arc::new(config);
-    for target in &config.targets {
-        let checked = target.check().await;
-        for warning in checked.with_context(|| format!("{target} cannot be measured"))? {
-            say(format_args!("warning: {warning}"));
-        }
-    }
-    let metrics = bind_metrics(&config).await?;
     let mut run = Run::new(Arc::clone(&config), id, signals, barrier);
+    run.check_targets().await?;
+    let metrics = bind_metrics(&config).await?;
     if let Some(listener) = metrics {
         let has_tls = config.access.certificate_end().is_some();
         let scheme = if has_tls { "https" } else { "http" };
@@ -105,7 +110,14 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
             metrics::serve_with_version(listener, Arc::new(figures), None, access, VERSION, COMMIT);
         tokio::spawn(served);
     }
-    run.connect().await?;
+    if let Err(error) = run.connect().await {
+        run.explain_trouble().await;
+        return Err(error);
+    }
+    run.check_memory()?;
+    if config.started_store.is_some() {
+        run.await_clients().await?;
+    }
     run.guard_user_records().await?;
     run.fit_default_load();
     let sampling = ResourceSampling::start(&run.outcome.roster.addresses());
@@ -127,6 +139,8 @@ struct Run {
     config: Arc<Config>,
     workers: Vec<UnboundedSender<Command>>,
     reports: UnboundedReceiver<Message>,
+    /// Keeps `reports` open until the first workers start. A closed channel would end each wait for an event at once.
+    no_workers: Option<UnboundedSender<Message>>,
     signals: EndSignals,
     /// One without other clients once this client takes no further part in the barriers.
     barrier: Barrier,
@@ -143,15 +157,23 @@ struct Run {
     lost_servers: HashSet<usize>,
     /// The latest answer that a worker has reported.
     last_answer: Instant,
+    progress: Progress,
+    /// The errors of another store that the terminal has shown.
+    store_errors: HashSet<String>,
+    /// Whether a stall has led to a trial of the contract, and whether any trial has found a breach.
+    has_stalled: bool,
+    has_diagnosis: bool,
     outcome: RunOutcome,
 }
 
 impl Run {
     /// A run without workers.
     fn new(config: Arc<Config>, id: u64, signals: EndSignals, barrier: Barrier) -> Self {
+        let (no_workers, reports) = unbounded_channel();
         Self {
             workers: Vec::new(),
-            reports: unbounded_channel().1,
+            reports,
+            no_workers: Some(no_workers),
             signals,
             barrier,
             intervals: IntervalAggregator::of(&config),
@@ -162,6 +184,10 @@ impl Run {
             has_aborted: false,
             lost_servers: HashSet::new(),
             last_answer: Instant::now(),
+            progress: Progress::new(),
+            store_errors: HashSet::new(),
+            has_stalled: false,
+            has_diagnosis: false,
             outcome: RunOutcome {
                 run: id,
                 ..RunOutcome::default()
@@ -174,6 +200,7 @@ impl Run {
     async fn stages(&mut self) -> Option<Instant> {
         if !self.config.cache && !self.is_ending() {
             let begin = Instant::now();
+            self.progress.begin(progress::LOAD);
             self.command(Command::Load);
             self.all_done(None).await;
             if self.config.load && !self.is_ending() {
@@ -185,11 +212,15 @@ impl Run {
             }
         }
         self.meet(BarrierPoint::LOADED).await?;
+        self.fit_load_to_store().await?;
+        self.progress.begin(progress::WORKLOAD);
         self.command(Command::Run);
         let warm = Instant::now() + Duration::from_secs(self.config.warmup_secs);
         self.wait_until(warm).await;
         if self.config.operations.is_some() {
+            self.progress.begin("draining");
             self.all_done(Some(warm + self.drain_time())).await;
+            self.progress.begin(progress::WORKLOAD);
         }
         let Some(start) = self.meet(BarrierPoint::WARMED_UP).await else {
             self.command(Command::Stop);
@@ -228,6 +259,7 @@ impl Run {
         self.outcome.snapshots.start_probes(&self.config);
         self.wait_until(end).await;
         self.outcome.snapshots.look(true).await;
+        self.progress.begin("draining");
         self.window_done(end).await;
         self.meet(BarrierPoint::STOPPED).await;
     }
@@ -303,12 +335,26 @@ impl Run {
             if self.is_ending() && !ending {
                 ending = true;
                 self.broadcast(Command::Stop);
-                deadline = Some(Instant::now() + drain_time);
+                let is_loading_store = self.progress.is_loading() && self.config.has_targets();
+                let time = if is_loading_store {
+                    LOADING_DRAIN_TIME
+                } else {
+                    drain_time
+                };
+                deadline = Some(Instant::now() + time);
             }
             if self.event(deadline).await {
+                if !ending {
+                    self.explain_stall().await;
+                }
                 continue;
             }
             if ending {
+                if self.config.has_targets() {
+                    // The relays would count their operations only after the store has answered them all.
+                    self.has_aborted = true;
+                    self.broadcast(Command::Abort);
+                }
                 break;
             }
             if deadline.is_some_and(|due| due.elapsed() > STOPPED_TIME) {
@@ -330,7 +376,6 @@ impl Run {
                 ));
             } else {
                 deadline = Some(self.last_answer + drain_time);
-                say("draining: answers to queued requests still arrive");
                 self.barrier.send_heartbeat().await;
             }
         }
@@ -390,16 +435,28 @@ impl Run {
                 self.exposition().connections += connections as u64;
                 self.done += 1;
             }
-            Message::LastAnswer(at) => self.last_answer = self.last_answer.max(at),
+            Message::Progress(report) => {
+                self.last_answer = self.last_answer.max(report.last_answer);
+                if let Some(line) = self.progress.take(&self.config, report, Instant::now()) {
+                    say(line);
+                }
+            }
+            Message::StoreError(reason) => {
+                if self.store_errors.len() < STORE_ERRORS_MAX
+                    && self.store_errors.insert(reason.clone())
+                {
+                    say(format_args!("warning: an operation has failed: {reason}"));
+                }
+            }
             Message::Done => self.done += 1,
             Message::Second(closed) => {
                 if self.config.metrics_listen.is_some() {
-                    self.exposition().sum.add(&closed.interval);
+                    closed.add_to(&mut self.exposition().sum);
                 }
                 if let Some(line) = self.intervals.add(&closed) {
                     say(line);
                 }
-                closed.spare.refill(closed.interval);
+                closed.recycle();
             }
             Message::UserRecords(found) => self.user_records.merge(found),
             Message::WrongFlag(error) => {
@@ -425,49 +482,6 @@ impl Run {
         }
     }
 
-    /// Waits for the other clients at a barrier. `None` when the run ends early, also if another client does not arrive.
-    async fn meet(&mut self, point: BarrierPoint) -> Option<Instant> {
-        let mut barrier = mem::take(&mut self.barrier);
-        if self.is_ending() {
-            return None;
-        }
-        let met = {
-            let meet = barrier.meet(point);
-            tokio::pin!(meet);
-            loop {
-                tokio::select! {
-                    met = &mut meet => break met.map_err(Some),
-                    _ = self.event(None) => if self.is_ending() {
-                        break Err(None);
-                    },
-                }
-            }
-        };
-        (self.outcome.clock, self.outcome.clock_rate) = (barrier.offset(), barrier.rate());
-        match met {
-            Ok(start) => {
-                self.barrier = barrier;
-                Some(start.into())
-            }
-            Err(None) => {
-                if self.outcome.interrupted {
-                    barrier.end_by_hand().await;
-                }
-                None
-            }
-            Err(Some(BarrierError::ByHand(_))) => {
-                self.outcome.interrupted = true;
-                None
-            }
-            Err(Some(error)) => {
-                self.outcome.failures.push(format!(
-                    "{MISSES_A_CLIENT} run in step, but {error}; look at its log."
-                ));
-                None
-            }
-        }
-    }
-
     /// Closes all connections and builds the results.
     async fn finish(
         mut self,
@@ -489,7 +503,9 @@ impl Run {
                 all - self.outcome.workers.len(),
             ));
         }
+        self.diagnose_after_run().await;
         let mut outcome = self.outcome;
+        outcome.failures.extend(outcome.wrong_order.take());
         outcome.start_unix_time = window_start.map_or(0.0, unix_secs) + outcome.clock.secs;
         outcome.samples = sampling.finish().await;
         for target in &self.config.targets {
@@ -500,8 +516,16 @@ impl Run {
                 outcome.store.hides_evictions |= !target.counts_evictions();
             }
             outcome.store.has_moved_keys |= target.has_moved_keys();
+            if target.idle_closes() > 0 {
+                let closes = counted(target.idle_closes() as usize, "idle connection");
+                say(format_args!(
+                    "warning: {target} has closed {closes}. The client has connected again, and lost no operation."
+                ));
+            }
         }
-        outcome.store.may_restart = self.config.reconnects;
+        // A restart excuses the operations that it cuts off, but no error reply.
+        let has_error_replies = self.config.targets.iter().any(|it| it.has_error_replies());
+        outcome.store.may_restart = self.config.reconnects && !has_error_replies;
         let found = outcome.workers.iter().filter_map(|worker| worker.leftover);
         outcome.store.leftover = found
             .min()

@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use nix::unistd::{getpgrp, tcgetpgrp};
 use tokio::sync::oneshot;
 
-use super::Run;
+use super::{Run, progress};
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
 use crate::load::control::Command;
@@ -37,6 +37,7 @@ impl Run {
         if self.config.overwrite == Overwrite::Always {
             return Ok(());
         }
+        self.progress.begin(progress::SURVEY);
         self.command(Command::Survey);
         self.all_done(None).await;
         let Some(finding) = self.finding().filter(|_| !self.is_ending()) else {

@@ -20,6 +20,8 @@ pub(crate) struct RunOutcome {
     pub(crate) workers: Vec<WorkerTotals>,
     /// The failures, as sentences.
     pub(crate) failures: Vec<String>,
+    /// The finding that another store breaks the order in a pipeline. It fails the run without ending it.
+    pub(crate) wrong_order: Option<String>,
     /// Whether a user ended the run early.
     pub(crate) interrupted: bool,
     /// The window's start, in seconds since 1970 by the clock of client 0.
@@ -32,4 +34,11 @@ pub(crate) struct RunOutcome {
     pub(crate) store: StoreFacts,
     /// The resources that this machine used; `None` if the kernel does not count them.
     pub(crate) samples: Option<Samples>,
+}
+
+impl RunOutcome {
+    /// Whether the run has failed, or an operation has failed or got a wrong answer.
+    pub(crate) fn has_faults(&self) -> bool {
+        !self.failures.is_empty() || self.workers.iter().any(|it| !it.examples.is_empty())
+    }
 }

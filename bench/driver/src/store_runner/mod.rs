@@ -10,6 +10,7 @@ mod listeners;
 mod processes;
 mod readiness;
 
+use std::cell::RefCell;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
@@ -22,7 +23,7 @@ use batchkv_targets::StoreAddress;
 use batchkv_telemetry::{Descendants, Sampler, Series, csv_table};
 use nix::sys::signal::Signal;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::processes::StoreProcesses;
 use crate::command::args::RunStoreArgs;
@@ -100,14 +101,24 @@ async fn watch(
 ) -> anyhow::Result<ExitCode> {
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let readiness = readiness::wait(&args.target, args.ready_secs, notify);
+    let last_breach = RefCell::new(None);
+    let readiness = readiness::wait(&args.target, args.ready_secs, &last_breach, notify);
     tokio::pin!(readiness);
     let mut is_ready = false;
     loop {
         let signal = tokio::select! {
             // A store that has failed must not pass for one that was stopped.
             biased;
-            failure = store.failure() => return Err(failure),
+            failure = store.failure() => {
+                if is_ready {
+                    return Err(failure);
+                }
+                let _no_longer_of_use = timeout(readiness::LAST_PROBE_TIME, readiness).await;
+                return Err(match last_breach.take() {
+                    Some(breach) => anyhow::anyhow!("{failure:#} after a first probe.\n{breach}"),
+                    None => failure,
+                });
+            }
             ready = &mut readiness, if !is_ready => {
                 ready?;
                 is_ready = true;
@@ -143,7 +154,9 @@ async fn watch(
 }
 
 fn notify(text: &str) {
-    say(format_args!("{NOTICE}{text}"));
+    for line in text.lines() {
+        say(format_args!("{NOTICE}{line}"));
+    }
 }
 
 fn input_lines() -> io::Result<UnboundedReceiver<String>> {

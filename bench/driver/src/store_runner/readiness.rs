@@ -1,10 +1,11 @@
 //! Waits until a store answers, and says why it does not.
 
+use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use batchkv_security::Credentials;
-use batchkv_targets::{Fault, StoreAddress, Target};
+use batchkv_targets::{Diagnosis, Occasion, StoreAddress, Target};
 use batchkv_telemetry::Descendants;
 use tokio::time::{sleep, timeout};
 
@@ -17,17 +18,23 @@ const NOTICE_TIME: Duration = Duration::from_secs(3);
 const CHECK_TIME: Duration = Duration::from_millis(2500);
 const CURE: &str = "make it listen on the {address} and {port} of its command";
 
+/// A store that has ended leaves this much time for the probe that was under way.
+pub(super) const LAST_PROBE_TIME: Duration = Duration::from_millis(200);
+
+/// Waits for any reply to a get. If the reply is wrong, the client explains that.
+/// `last_breach` gets the explanation of the latest probe that had no reply, which may also have ended the store.
+///
 /// # Errors
 /// When the store has not answered within `limit_secs`.
 pub(super) async fn wait(
     address: &StoreAddress,
     limit_secs: u32,
+    last_breach: &RefCell<Option<String>>,
     notify: fn(&str),
 ) -> anyhow::Result<()> {
-    let target = target(address)?;
     let began = Instant::now();
     let mut has_notified = false;
-    while let Err(fault) = target.check().await {
+    while let Some(fault) = obstacle(address, last_breach).await? {
         if began.elapsed().as_secs() >= limit_secs.into() {
             bail!(
                 "the store did not answer at {address} within {limit_secs} s (ready-secs): {}",
@@ -52,6 +59,24 @@ pub(super) async fn wait(
     Ok(())
 }
 
+/// The reason why the store is not ready; `None` if it is.
+async fn obstacle(
+    address: &StoreAddress,
+    last_breach: &RefCell<Option<String>>,
+) -> anyhow::Result<Option<String>> {
+    let target = target(address)?;
+    Ok(
+        match target.try_contract(Occasion::Start, 0, |_| ()).await {
+            Diagnosis::NoReply(text) => {
+                last_breach.replace(Some(text.clone()));
+                Some(format!("it does not answer as it must.\n{text}"))
+            }
+            Diagnosis::NotTried => target.check().await.err().map(|fault| fault.to_string()),
+            _ => None,
+        },
+    )
+}
+
 /// # Errors
 /// When the store does not answer any more.
 pub(super) async fn check_again(address: &StoreAddress) -> anyhow::Result<()> {
@@ -66,7 +91,7 @@ fn target(address: &StoreAddress) -> anyhow::Result<Target> {
     Target::new(address, &[], Credentials::default()).map_err(anyhow::Error::msg)
 }
 
-fn cause(address: &StoreAddress, fault: &Fault) -> anyhow::Result<String> {
+fn cause(address: &StoreAddress, fault: &str) -> anyhow::Result<String> {
     let listeners = listeners::of(&Descendants::now()?.ids);
     let url = address.to_string();
     let is_meant = |it: &std::net::SocketAddr| {
@@ -74,7 +99,7 @@ fn cause(address: &StoreAddress, fault: &Fault) -> anyhow::Result<String> {
             || (it.ip().is_unspecified() && url.ends_with(&format!(":{}", it.port())))
     };
     if listeners.iter().any(is_meant) {
-        return Ok(fault.to_string());
+        return Ok(fault.to_owned());
     }
     if listeners.is_empty() {
         return Ok(format!("it listens on no port; {CURE}"));

@@ -130,6 +130,16 @@ impl PartialEq for Latencies {
     }
 }
 
+/// The buckets of [`Latencies`] that have values. Adding them takes time only for these buckets.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SparseLatencies {
+    parts: [Buckets; LatencyPart::ALL.len()],
+    kinds: [Buckets; Kind::ALL.len()],
+}
+
+/// Pairs of a value and its count.
+type Buckets = Vec<(u64, u64)>;
+
 /// Packed latencies, which take a few kilobytes instead of a megabyte. They are stored for each second.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct PackedLatencies {
@@ -260,6 +270,36 @@ impl Latencies {
         PackedLatencies {
             parts: self.parts.each_ref().map(&mut pack),
             kinds: Kind::ALL.map(|kind| self.of_kind(kind).map(&mut pack).unwrap_or_default()),
+        }
+    }
+
+    /// Moves all values out, and keeps the memory.
+    pub fn take_sparse(&mut self) -> SparseLatencies {
+        let buckets = |histogram: &Histogram<u64>| -> Buckets {
+            let recorded = histogram.iter_recorded();
+            recorded
+                .map(|it| (it.value_iterated_to(), it.count_at_value()))
+                .collect()
+        };
+        let sparse = SparseLatencies {
+            parts: self.parts.each_ref().map(buckets),
+            kinds: Kind::ALL.map(|kind| self.of_kind(kind).map(buckets).unwrap_or_default()),
+        };
+        self.clear();
+        sparse
+    }
+
+    /// As [`add`](Self::add).
+    pub fn add_sparse(&mut self, other: &SparseLatencies) {
+        for (sum, buckets) in self.parts.iter_mut().zip(&other.parts) {
+            for &(value, count) in buckets {
+                sum.saturating_record_n(value, count);
+            }
+        }
+        for kind in Kind::ALL {
+            for &(value, count) in &other.kinds[kind as usize] {
+                self.of_kind_mut(kind).saturating_record_n(value, count);
+            }
         }
     }
 

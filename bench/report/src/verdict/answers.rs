@@ -2,6 +2,7 @@
 
 use batchkv_workload::Kind;
 
+use super::examples::ExampleKind;
 use super::facts::{Facts, RunFacts, ServedFacts};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use super::timing::expiry_hint;
@@ -15,9 +16,6 @@ pub const MISSES_A_CLIENT: &str = "All clients must";
 pub(super) fn misses_a_client(reason: &str) -> bool {
     reason.contains(MISSES_A_CLIENT)
 }
-
-/// Most examples of faults in one reason.
-const EXAMPLES_MAX: usize = 3;
 
 pub(super) fn failed(facts: &Facts) -> Checked {
     let connections = facts.accounts.len();
@@ -52,9 +50,12 @@ pub(super) fn operations(facts: &Facts) -> String {
 }
 
 pub(super) fn nothing_measured(facts: &Facts) -> Checked {
-    let cause = match facts.failures.is_empty() {
-        true => "check the client and the servers for stalls, or measure longer (--secs)",
-        false => "the run had failed before",
+    let cause = if !facts.failures.is_empty() {
+        "the run had failed before"
+    } else if facts.checks.errors + unknown_operations(facts) > 0 {
+        "failed operations do not count"
+    } else {
+        "check the client and the servers for stalls, or measure longer (--secs)"
     };
     let problem = (facts.counts.ops() == 0).then(|| {
         format!(
@@ -97,7 +98,7 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
             grouped(damaged),
             grouped(stale),
             grouped(foreign),
-            examples(facts),
+            ExampleKind::WrongValue.seen(facts),
             expiry_hint(facts),
         )
     });
@@ -140,30 +141,31 @@ pub(super) fn refused(facts: &Facts) -> Checked {
         format!(
             "No operation may be refused, but {} were{}; look at the servers' logs and limits.",
             grouped(errors),
-            examples(facts),
+            ExampleKind::Refused.seen(facts),
         )
     });
     checked_if(facts.counts.ops() > 0, operations(facts), problem)
 }
 
-pub(super) fn examples(facts: &Facts) -> String {
-    // Each worker recorded its first fault only.
-    let mut examples = facts.examples.clone();
-    let mut seen = std::collections::BTreeSet::new();
-    examples.retain(|example| seen.insert(example.clone()));
-    match &examples[..examples.len().min(EXAMPLES_MAX)] {
-        [] => String::new(),
-        examples => format!(" (seen: {})", examples.join("; ")),
-    }
+/// The operations of the whole run whose outcome is unknown.
+pub(super) fn unknown_operations(facts: &Facts) -> u64 {
+    facts.accounts.iter().map(|it| it.unknown.total()).sum()
 }
 
 pub(super) fn unknown(facts: &Facts) -> Checked {
-    let unknown: u64 = facts.accounts.iter().map(|a| a.unknown.total()).sum();
+    let unknown = unknown_operations(facts);
     let problem = (unknown > 0).then(|| {
+        let count = grouped(unknown);
+        if !facts.examples.iter().any(|it| ExampleKind::of(it) == ExampleKind::Unknown) {
+            return format!(
+                "Every operation that was sent must be answered, but it is unknown whether {count} operations took \
+                 effect; unless an event ended a server, find out why connections were lost."
+            );
+        }
         format!(
-            "Every operation that was sent must be answered, but it is unknown whether {} operations took \
-             effect; unless an event ended a server, find out why connections were lost.",
-            grouped(unknown)
+            "Every operation must succeed, but {count} failed, and it is unknown whether they took effect{}; look at the \
+             store's log.",
+            ExampleKind::Unknown.seen(facts)
         )
     });
     checked_if(facts.counts.ops() > 0, operations(facts), problem)
@@ -198,8 +200,10 @@ fn store_totals(facts: &Facts) -> Checked {
     let Some(executed) = facts.store_executed else {
         return not_made("The store does not count these operations, or its counters were lost.");
     };
-    if facts.accounts.iter().any(|it| it.unknown.total() > 0) {
-        return not_asked("after a failover the store's totals may lack a server");
+    if unknown_operations(facts) > 0 {
+        return not_asked(
+            "operations have an unknown outcome, and after a failover the store's totals may lack a server",
+        );
     }
     let mut answered = Kinds::default();
     for account in &facts.accounts {

@@ -18,6 +18,7 @@
 //! store      what sharpens rules afterwards: records of earlier runs, evictions that are not counted
 //! concern    whether a finding is a doubt or a setting
 //! causes     the findings that a user should read first
+//! examples   the examples of faults that findings show
 //! facts      what the checks look at: of one client, or of the whole run
 //! judgement  what a check comes to: its outcome, and the finding
 //! ```
@@ -25,6 +26,7 @@
 mod answers;
 mod causes;
 mod concern;
+mod examples;
 mod facts;
 mod hidden_stalls;
 mod judgement;
@@ -50,6 +52,7 @@ pub use client_tests::good;
 pub use answers::MISSES_A_CLIENT;
 pub use answers::counts_do_not_fit;
 pub(crate) use causes::causes;
+pub use examples::ExampleKind;
 pub(crate) use facts::LatencyFacts;
 pub use facts::{
     ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, StaleReads, Stalls,

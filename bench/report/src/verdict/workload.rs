@@ -2,7 +2,8 @@
 
 use batchkv_workload::{Kind, SkewSample};
 
-use super::answers::{examples, operations};
+use super::answers::{operations, unknown_operations};
+use super::examples::ExampleKind;
 use super::facts::Facts;
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use super::timing::expiry_hint;
@@ -31,9 +32,9 @@ const SETTINGS: &str = "the run's settings";
 pub(super) fn wrong_mix(facts: &Facts) -> Checked {
     let counts = facts.counts.by_kind();
     let wrong = facts.mix.check(&counts, facts.answered_apart).err();
-    let cause = match facts.checks.errors {
+    let cause = match facts.checks.errors + unknown_operations(facts) {
         0 => "this is a fault of the benchmark, please report it",
-        _ => "refused operations do not count",
+        _ => "refused operations do not count, nor do those of unknown outcome",
     };
     let problem = wrong.map(|wrong| {
         let mix = &facts.mix;
@@ -111,7 +112,7 @@ pub(super) fn misses(facts: &Facts) -> Checked {
             "Every record that was loaded or written, and not deleted, must be found, but {} gets found nothing{}; \
              {cause}.{}",
             grouped(misses),
-            examples(facts),
+            ExampleKind::Missing.seen(facts),
             expiry_hint(facts),
         )
     });

@@ -166,15 +166,12 @@ impl<P: StoreProtocol> Relay<'_, P> {
             let operation = open.operations[index];
             let redirect = &last[&*operation.key()];
             let store = self.connection_to(&redirect.host, opener).await?;
-            let StoreConnection {
-                protocol, commands, ..
-            } = &mut self.stores[store];
             if redirect.is_lasting {
                 open.new_owner = Some(store);
             } else {
-                protocol.announce_redirected(commands);
+                self.stores[store].announce_redirected();
             }
-            protocol.ask(operation, commands)?;
+            self.stores[store].ask(operation)?;
             open.outcomes[index] = Outcome::Due;
             open.due.push((index, store));
         }

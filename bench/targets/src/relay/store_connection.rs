@@ -7,6 +7,7 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Answer, Operation, Refusal};
 use tokio::io::AsyncWrite;
 
+use super::serial_queue::SerialQueue;
 use crate::regrouping::Regrouping;
 use crate::store::{Fault, Redirect, Reply, StoreProtocol, StoreStream};
 use crate::traffic;
@@ -24,11 +25,14 @@ pub(crate) struct StoreConnection<P> {
     sent: usize,
     /// Present if the protocol joins operations.
     regrouping: Option<Regrouping>,
+    /// Present if the connection has one command at a time. The protocol then joins nothing.
+    serial: Option<SerialQueue>,
 }
 
 impl<P: StoreProtocol> StoreConnection<P> {
     pub(crate) fn new(stream: StoreStream, protocol: P) -> Self {
         Self {
+            serial: stream.settings.is_serial.then(SerialQueue::default),
             stream,
             regrouping: protocol.joins().then(Regrouping::new),
             protocol,
@@ -39,6 +43,9 @@ impl<P: StoreProtocol> StoreConnection<P> {
 
     #[inline(always)]
     pub(super) fn ask(&mut self, operation: Operation<'_>) -> Result<(), Fault> {
+        if let Some(serial) = &mut self.serial {
+            return serial.push(operation);
+        }
         let Some(regrouping) = &mut self.regrouping else {
             return self.protocol.ask(operation, &mut self.commands);
         };
@@ -48,7 +55,20 @@ impl<P: StoreProtocol> StoreConnection<P> {
         Ok(())
     }
 
+    pub(super) fn announce_redirected(&mut self) {
+        match &mut self.serial {
+            Some(serial) => serial.announce_redirected(),
+            None => self.protocol.announce_redirected(&mut self.commands),
+        }
+    }
+
     pub(super) fn end_frame(&mut self, is_last: bool) -> Result<(), Fault> {
+        if let Some(serial) = &mut self.serial {
+            if is_last {
+                serial.end_batch();
+            }
+            return Ok(());
+        }
         if let Some(regrouping) = &mut self.regrouping {
             regrouping.end_window(&mut self.protocol, &mut self.commands)?;
         }
@@ -81,22 +101,28 @@ impl<P: StoreProtocol> StoreConnection<P> {
 
     pub(super) fn take_redirect(&mut self) -> Option<Redirect> {
         let mut redirect = self.protocol.take_redirect()?;
-        if redirect.host.starts_with(':') && !redirect.host.starts_with("::") {
+        if let Some(("" | "?", port)) = redirect.host.rsplit_once(':') {
             let (name, _) = self.stream.host.rsplit_once(':')?;
-            redirect.host.insert_str(0, name);
+            redirect.host = format!("{name}:{port}");
         }
         Some(redirect)
     }
 
     pub(super) fn has_room(&self) -> bool {
         self.commands.len() < COMMAND_BYTES
+            && self.serial.as_ref().is_none_or(SerialQueue::is_empty)
     }
 
-    /// Sends what the socket takes. Returns whether it took anything.
+    /// Sends what the socket takes. Returns whether it took anything, or the connection has got room for requests.
     pub(super) fn send(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
+        let mut has_got_room = false;
+        if let Some(serial) = self.serial.as_mut().filter(|it| !it.is_empty()) {
+            serial.release(&mut self.protocol, &mut self.commands)?;
+            has_got_room = serial.is_empty();
+        }
         let waiting = &self.commands[self.sent..];
         if waiting.is_empty() {
-            return Ok(false);
+            return Ok(has_got_room);
         }
         let count = self
             .protocol

@@ -42,6 +42,7 @@ async fn start(protocol: impl StoreProtocol) -> (Pipe, TcpStream, oneshot::Recei
         received: Received::default(),
         last_error: None,
         missing: Arc::default(),
+        settings: Arc::default(),
     };
     let (end, ending) = oneshot::channel();
     let pipe = Pipe::new(|driver| {

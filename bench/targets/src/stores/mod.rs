@@ -7,12 +7,16 @@ pub(crate) mod redis;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::contract::{self, Diagnosis, Occasion};
 use crate::pipe::{BoxFuture, DriverLink};
 use crate::session::{self, TargetState};
 use crate::store::{Fault, StoreProtocol};
 
 /// The warnings before a run, or why there can be none.
 type Checked = Result<Vec<String>, Fault>;
+
+/// See [`Target::try_contract`](crate::Target::try_contract).
+type TryContract = fn(Arc<TargetState>, Occasion, u16, fn(&str)) -> BoxFuture<Diagnosis>;
 
 /// A store's scheme, port and functions.
 pub(crate) struct StoreKind {
@@ -22,6 +26,7 @@ pub(crate) struct StoreKind {
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
     pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
     pub(crate) ping: fn(Arc<TargetState>) -> BoxFuture<Result<(), Fault>>,
+    pub(crate) try_contract: TryContract,
     pub(crate) serve: fn(Arc<TargetState>, DriverLink, [u8; 16]) -> BoxFuture<()>,
 }
 
@@ -33,6 +38,11 @@ const fn kind<P: StoreProtocol>() -> StoreKind {
         check_options: |options| P::new(options).map(drop),
         check: |target| Box::pin(session::check::<P>(target)),
         ping: |target| Box::pin(async move { target.access.ping::<P>().await }),
+        try_contract: |target, occasion, id, warn| {
+            Box::pin(
+                async move { contract::diagnose::<P>(&target.access, occasion, id, warn).await },
+            )
+        },
         serve: |target, driver, id| Box::pin(session::serve::<P>(target, driver, id)),
     }
 }

@@ -146,8 +146,8 @@ fn errors_of_redis_have_their_reason_and_outcome() {
         ),
         ("MISCONF Errors writing to the AOF file", "Refused", ""),
         ("MOVED 3999 kv2:6379", "Refused", "CLUSTER SLOTS"),
-        ("UNBLOCKED force unblock", "lost", ""),
-        ("ERR Connection timed out", "unknown", ""),
+        ("UNBLOCKED force unblock", "Refused(Unsettled)", ""),
+        ("ERR Connection timed out", "Refused(Unsettled)", ""),
     ] {
         assert_outcome(
             &outcome::<Redis>(&format!("-{reason}\r\n")),
@@ -173,9 +173,10 @@ fn errors_of_memcached_have_their_reason_and_outcome() {
         ),
         (
             "SERVER_ERROR the backend failed, and this text is long",
-            "unknown",
+            "Refused(Unsettled)",
             "",
         ),
+        ("CLIENT_ERROR bad data chunk", "lost", ""),
     ] {
         assert_outcome(
             &outcome::<Memcached>(&format!("{reason}\r\n")),
@@ -207,8 +208,13 @@ fn errors_of_etcd_have_their_reason_and_outcome() {
             "Refused",
             "USER:PASSWORD",
         ),
-        (503, "etcdserver: request timed out", "lost", ""),
-        (400, "etcdserver: something new", "unknown", ""),
+        (
+            503,
+            "etcdserver: request timed out",
+            "Refused(Unsettled)",
+            "",
+        ),
+        (400, "etcdserver: something new", "Refused(Unsettled)", ""),
     ] {
         let body = format!(r#"{{"message":"{reason}"}}"#);
         let (head, length) = ("Transfer-Encoding: chunked\r\n", body.len());
@@ -316,9 +322,24 @@ fn an_error_concerns_each_operation_of_its_command() {
 }
 
 #[test]
+fn an_error_fails_only_its_own_command() {
+    let failed = "Refused(Unsettled)";
+    let asked_first = &operations()[..3];
+    let (mut redis, _) = asked::<Redis>(&[], asked_first);
+    let told = answers(&mut redis, &[b"-ERR busy\r\n$-1\r\n+OK\r\n"]).unwrap();
+    assert_eq!(told, [failed, "Missing", "Stored"]);
+    let (mut meta, _) = asked::<Memcached>(&[], asked_first);
+    let told = answers(&mut meta, &[b"SERVER_ERROR busy\r\nEN\r\nHD\r\n"]).unwrap();
+    assert_eq!(told, [failed, "Missing", "Stored"]);
+    let (mut joined, _) = asked::<Memcached>(&["multi"], asked_first);
+    let told = answers(&mut joined, &[b"SERVER_ERROR busy\r\nSTORED\r\n"]).unwrap();
+    assert_eq!(told, [failed, failed, "Stored"]);
+    assert!(!joined.awaits_reply());
+}
+
+#[test]
 fn replies_to_other_commands_are_named() {
-    let faults: [(&[u8], &str); 5] = [
-        (b"-ERR Connection timed out\r\n", "Connection timed out"),
+    let faults: [(&[u8], &str); 4] = [
         (b"+OK\r\n", "out of order"),
         (b"HTTP/1.1 400 Bad Request\r\n", "another protocol"),
         (b"$9999999999\r\n", "another protocol"),

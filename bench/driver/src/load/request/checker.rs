@@ -4,6 +4,7 @@
 //! registers. Any other answer ends the run, and comes to [`Checker::take_answer`], which says what is wrong with it.
 //! The answers of scans and updates have a module each.
 
+mod damage;
 mod scan;
 mod updates;
 
@@ -11,13 +12,14 @@ use std::mem;
 use std::rc::Rc;
 use std::time::Instant;
 
-use batchkv_client::operation_kind::AnswerMismatch;
+use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
 use batchkv_cpu::with_best_instructions;
 use batchkv_protocol::{Answer, AnswerFrame, Refusal};
 use batchkv_report::history::history_row::RowOperation;
 use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::counts::Kinds;
-use batchkv_workload::{Floor, Stamp, values};
+use batchkv_report::verdict::ExampleKind;
+use batchkv_workload::{Floor, Stamp, ValueFormat, values};
 
 use crate::clock;
 use crate::history::read_sample::SampledOperation;
@@ -50,7 +52,7 @@ pub(super) struct Checker {
     gain: StatsDelta,
     /// What was answered at all, of gets up to the last frame's end.
     answered: Kinds,
-    /// Whether another store has lost a server before it answered an operation.
+    /// Whether a write to another store has an unknown outcome.
     pub(super) is_unsettled: bool,
 }
 
@@ -78,7 +80,8 @@ impl Checker {
     ) -> usize {
         let worker = &*self.worker;
         // A recorder notes each answer.
-        if !worker.verify || worker.recorder().is_some() {
+        let is_binary = worker.spec.value_format() == ValueFormat::Binary;
+        if !worker.verify || worker.recorder().is_some() || !is_binary {
             return 0;
         }
         if !memory
@@ -212,10 +215,9 @@ impl Checker {
             return;
         }
         let record = step.record();
-        let fault = match values::check(memory.key_hashes[index], value) {
-            Ok(stamp) if !self.worker.has_length(record, stamp, value) => {
-                format!("{} bytes are not what --value-bytes asks for", value.len())
-            }
+        let format = self.worker.spec.value_format();
+        let has_checksum = match format.check(memory.key_hashes[index], value) {
+            Ok(stamp) if !self.worker.has_length(record, stamp, value) => true,
             Ok(Some(stamp)) => {
                 self.check_stale(memory.floor(index), record, stamp);
                 if self.worker.is_reading_back() {
@@ -227,11 +229,21 @@ impl Checker {
                 return self.record(index, record, RowOperation::Get, Some(stamp.into()));
             }
             Ok(None) => return,
-            Err(fault) => fault.to_string(),
+            Err(_) => false,
         };
+        self.take_damaged(record, value, has_checksum);
+    }
+
+    #[cold]
+    fn take_damaged(&mut self, record: u64, value: &[u8], has_checksum: bool) {
         self.gain.checks.damaged += 1;
-        let mut stats = self.worker.stats.borrow_mut();
-        stats.example(|| format!("{}: {fault}", self.worker.record_text(record)));
+        let worker = &self.worker;
+        worker.example(ExampleKind::WrongValue, record, || {
+            if has_checksum {
+                return format!("{} bytes are not what --value-bytes asks for", value.len());
+            }
+            damage::describe(&worker.spec, worker.run, record, value)
+        });
     }
 
     #[inline]
@@ -271,15 +283,10 @@ impl Checker {
             // Nobody deletes, and my own write was there.
             None => !self.worker.deletes && memory.floor(index).is_known(),
         };
-        if is_lost {
-            self.gain.checks.lost += 1;
-            let mut stats = self.worker.stats.borrow_mut();
-            stats.example(|| {
-                format!(
-                    "{} was there, and is not found",
-                    self.worker.record_text(record)
-                )
-            });
+        self.gain.checks.lost += u64::from(is_lost);
+        if is_lost || self.worker.has_every_record {
+            self.worker
+                .example(ExampleKind::Missing, record, String::new);
         }
         self.record(index, record, RowOperation::Get, None);
     }
@@ -333,7 +340,7 @@ impl Checker {
     /// The operation may have taken effect, or not.
     #[cold]
     fn take_unsettled(&mut self, memory: &RequestMemory, index: usize, step: Step) {
-        self.is_unsettled = true;
+        self.is_unsettled |= step.kind().operation() != OperationKind::Get;
         self.gain.unsettled += u64::from(step.is_operation());
         step.kind().count(&mut self.answered);
         let mut unknown = Kinds::default();
@@ -347,20 +354,12 @@ impl Checker {
             let recorded = HistoryOperation(step.record(), RowOperation::Put, value, index);
             recorder.borrow_mut().unknown(recorded, self.sending);
         }
-        if step.kind() == StepKind::Load {
-            let why = "the store lost a server, and the outcome of a write is unknown; load the records again";
-            self.worker.load_failed(why);
+        self.worker
+            .store_failed(ExampleKind::Unknown, self.server, step.record());
+        let is_needed = matches!(step.kind(), StepKind::Load | StepKind::SurveyGet);
+        if is_needed || self.worker.is_reading_back() {
+            self.worker.failed_steps.borrow_mut().push(step);
         }
-        if step.is(StepKind::SurveyGet) {
-            self.note_unread(step.record());
-        }
-    }
-
-    /// A put may replace what a get cannot show, such as a hash of Redis or a value beyond our limit.
-    fn note_unread(&self, record: u64) {
-        let found = &mut self.worker.stats.borrow_mut().user_records;
-        found.add(record);
-        found.has_unread = true;
     }
 
     #[cold]
@@ -377,25 +376,29 @@ impl Checker {
             self.worker.routes.live().offer(step.partition(), known);
         }
         if step.is(StepKind::SurveyGet) {
-            return self.note_unread(record);
+            // A put may replace what a get cannot show, such as a hash of Redis or a value beyond our limit.
+            return self
+                .worker
+                .stats
+                .borrow_mut()
+                .user_records
+                .add_unread(record);
         }
         self.gain.checks.errors += 1;
         // It certainly did not happen: should the connection be lost, it is none of the unknown writes.
         memory.notes.retain(|noted| noted.index != index as u32);
         // A write that was not done is never acknowledged, nor what was sent behind it.
         memory.ticket = None;
-        let mut stats = self.worker.stats.borrow_mut();
-        stats.example(|| match &answer {
-            Answer::Refused(reason) => {
-                let reason = self
-                    .worker
-                    .store_refusal(self.server)
-                    .unwrap_or(reason.to_string());
-                format!("record {record}: {reason}")
-            }
-            other => format!("record {record}: {other:?}"),
-        });
-        drop(stats);
+        if !self
+            .worker
+            .store_failed(ExampleKind::Refused, self.server, record)
+        {
+            self.worker
+                .example(ExampleKind::Refused, record, || match &answer {
+                    Answer::Refused(reason) => reason.to_string(),
+                    other => format!("{other:?}"),
+                });
+        }
         if step.kind() == StepKind::Load {
             self.worker.load_refused(self.server, &answer);
         }

@@ -18,7 +18,7 @@ use batchkv_protocol::RequestWriter;
 use batchkv_protocol::record::{Update, When};
 use batchkv_report::history::history_row::RowOperation;
 use batchkv_workload::counters::FIRST_RECORD;
-use batchkv_workload::{Certainty, Floor, FormattedKey, FormattedKeys, Stamp, scans, values};
+use batchkv_workload::{Certainty, Floor, FormattedKey, FormattedKeys, Stamp, scans};
 
 use crate::clock;
 use crate::history::recorder::{HistoryOperation, SentBatch};
@@ -184,7 +184,8 @@ impl Encoder {
                 let value_bytes = self.worker.value_bytes(step.record(), stamp);
                 bytes += value_bytes;
                 let room = frame.put(partition, epoch, wire, value_bytes);
-                let written = room.map(|room| values::write(memory.key_hashes[index], stamp, room));
+                let format = self.worker.spec.value_format();
+                let written = room.map(|room| format.write(memory.key_hashes[index], stamp, room));
                 (written.is_some(), stamp.sequence)
             }
             _ => return self.write_update(memory, index, key, frame),
@@ -246,7 +247,8 @@ impl Encoder {
         let Some(room) = room else { return false };
         self.worker.wrote(key.as_bytes().len() + room.len());
         if let Some(stamp) = stamp {
-            values::write(memory.key_hashes[index], stamp, room);
+            let format = self.worker.spec.value_format();
+            format.write(memory.key_hashes[index], stamp, room);
         }
         if self.rewritten.is_none() {
             state.audit.borrow_mut().sent += u64::from(kind == StepKind::Increment);

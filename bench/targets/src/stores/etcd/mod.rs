@@ -8,7 +8,7 @@ use std::collections::{HashSet, VecDeque};
 use std::fmt::Write as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use batchkv_protocol::{Answer, Counters, Operation};
+use batchkv_protocol::{Answer, Counters, Operation, Refusal};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -39,6 +39,8 @@ pub(crate) struct Etcd {
     given: usize,
     /// The header with the token of the login, or nothing.
     authorization: String,
+    /// Whether the address has other servers to go on with.
+    fails_over: bool,
     refusal: Option<String>,
 }
 
@@ -158,10 +160,11 @@ impl Etcd {
             return answers(asked, &response.body);
         }
         let (refusal, fault) = errors::explained(response);
-        let Some(refusal) = refusal else {
+        if fault.is_loss && self.fails_over {
             return Err(fault);
-        };
+        }
         self.refusal = Some(fault.to_string());
+        let refusal = refusal.unwrap_or(Refusal::Unsettled);
         Ok(vec![Found::Other(Answer::Refused(refusal)); asked.len()])
     }
 }
@@ -187,6 +190,7 @@ impl StoreProtocol for Etcd {
     }
 
     async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
+        self.fails_over = endpoint.fails_over();
         self.log_in(endpoint, store).await?;
         match self.maintenance_status(store).await?["leader"].as_str() {
             None | Some("0") => Err(Fault::new("it has no leader")),
@@ -285,6 +289,10 @@ impl StoreProtocol for Etcd {
 
     fn end_frame(&mut self, _is_last: bool, commands: &mut Vec<u8>) {
         self.end_transaction(commands);
+    }
+
+    fn awaits_reply(&self) -> bool {
+        !self.due.is_empty() || self.given < self.answers.len()
     }
 
     fn reply<'a>(&'a mut self, received: &'a [u8]) -> Parsed<Reply<'a>> {

@@ -2,7 +2,7 @@
 
 use batchkv_protocol::Refusal;
 
-use crate::store::{Fault, Redirect};
+use crate::store::{Fault, Redirect, answers_text};
 
 /// batchkv's nearest reason for an error that leaves the records unchanged. After any other error, such as a proxy's timeout,
 /// the outcome is unknown.
@@ -40,6 +40,7 @@ pub(super) fn redirect(reply: &[u8]) -> Option<Redirect> {
 
 /// An error reply, with what to do.
 pub(super) fn fault(error: &[u8]) -> Fault {
+    let answers = answers_text(error);
     let error = String::from_utf8_lossy(error);
     let code = error.split(' ').next().unwrap_or_default();
     let cure = match code {
@@ -56,7 +57,7 @@ pub(super) fn fault(error: &[u8]) -> Fault {
         "READONLY" => ": this is a replica, so name its primary",
         _ => "",
     };
-    let text = format!("it answers {error:?}{cure}");
+    let text = format!("{answers}{cure}");
     match code {
         "READONLY" | "NOREPLICAS" | "LOADING" | "MASTERDOWN" | "UNBLOCKED" => Fault::lost(text),
         _ => Fault::new(text),

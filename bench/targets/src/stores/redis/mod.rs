@@ -22,7 +22,7 @@ use std::env;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batchkv_protocol::{Key, Operation};
+use batchkv_protocol::{Answer, Key, Operation, Refusal};
 
 use self::errors::{fault, is_of_state, refusal};
 use self::optional::{MGET, MSET, PING, WAIT, ask_optional};
@@ -68,10 +68,8 @@ pub(crate) struct Redis {
     fails_over: bool,
     refusal: Option<String>,
     redirect: Option<Redirect>,
-    /// Whether this connection has sent the [`SCRIPT`].
+    /// Whether the store has loaded the [`SCRIPT`]. An `EVAL` would leave it on only one of the servers behind a proxy.
     has_script: bool,
-    /// Whether an `EVAL` leaves its script for all later commands. Behind a proxy or a redirect it may reach another server.
-    keeps_scripts: bool,
     answer: AnswerBuffer,
 }
 
@@ -125,7 +123,6 @@ impl Redis {
             put_word(&self.words, commands);
             self.words.clear();
         }
-        self.has_script |= version.is_some() && self.keeps_scripts;
         self.has_writes = true;
         self.expect(Command::Update, 1);
     }
@@ -185,12 +182,26 @@ impl StoreProtocol for Redis {
         Ok(redis)
     }
 
-    fn optional_commands(&self) -> Vec<&'static str> {
+    fn of_contract() -> Option<Self> {
+        Some(Self::default())
+    }
+
+    fn contract_reply(_key: &str, answer: Answer<'_>) -> Vec<u8> {
+        let mut reply = Vec::new();
+        match answer {
+            Answer::Value(value) => put_word(value, &mut reply),
+            Answer::Missing => reply.extend_from_slice(b"$-1\r\n"),
+            _ => reply.extend_from_slice(b"+OK\r\n"),
+        }
+        reply
+    }
+
+    fn optional_commands(&self, run: &RunSettings) -> Vec<&'static str> {
         let mut commands = optional::QUESTIONS.to_vec();
-        commands.push(optional::SCRIPT);
+        commands.extend(run.has_conditional_puts.then_some(optional::SCRIPT));
         commands.extend((self.replicas > 0).then_some(WAIT));
         commands.extend(self.joins_gets.then_some(MGET));
-        commands.extend(self.joins_puts.then_some(MSET));
+        commands.extend((self.joins_puts && !run.only_reads).then_some(MSET));
         commands
     }
 
@@ -224,7 +235,8 @@ impl StoreProtocol for Redis {
         } else {
             login.accepted("the login")?;
             // It changes nothing, and is refused as long as writes are: by a replica, or by a primary that needs replicas.
-            let write = ask(store, &["SETRANGE", "0", "0", ""]).await?;
+            let key = store.probe_key();
+            let write = ask(store, &["SETRANGE", &key, "0", ""]).await?;
             write.accepted("a write")?;
         }
         let pong = ask_optional(store, PING, &[]).await?;
@@ -237,13 +249,13 @@ impl StoreProtocol for Redis {
         self.threads = threads
             .and_then(|threads| threads.parse().ok())
             .unwrap_or(1);
-        if self.slots.is_some() {
-            let loaded = ask_optional(store, optional::SCRIPT, &["LOAD", SCRIPT]).await?;
-            self.has_script = loaded.text() == SCRIPT_SHA1;
-        } else if self.primary.is_none() {
+        if self.slots.is_none() && self.primary.is_none() {
             self.slots = Slots::of(store).await?.map(Arc::new);
         }
-        self.keeps_scripts = self.slots.is_none() && !store.lacks(optional::SCRIPT);
+        if store.settings.run.has_conditional_puts {
+            let loaded = ask_optional(store, optional::SCRIPT, &["LOAD", SCRIPT]).await?;
+            self.has_script = loaded.text() == SCRIPT_SHA1;
+        }
         match (&self.slots, self.replicas) {
             (Some(_), 1..) => Err(Fault::new(
                 "wait is for a primary with replicas, and not for a Redis Cluster",
@@ -260,6 +272,9 @@ impl StoreProtocol for Redis {
         requirements::check_replicas(store, self.replicas).await?;
         requirements::check_commands(store, run).await?;
         let mut warnings = Vec::new();
+        if let Some(slots) = &self.slots {
+            warnings.extend(slots.bypass_warning().await);
+        }
         if self.slots.is_some() && (self.joins_gets || self.joins_puts) {
             let text = "The options multi and mget have no effect: in a Redis Cluster, an MGET or MSET may have keys of one slot only.";
             warnings.push(text.to_owned());
@@ -409,6 +424,10 @@ impl StoreProtocol for Redis {
         }
     }
 
+    fn awaits_reply(&self) -> bool {
+        !self.due.is_empty()
+    }
+
     fn reply<'a>(&'a mut self, received: &'a [u8]) -> Parsed<Reply<'a>> {
         let Some(due) = self.due.front_mut() else {
             return match received {
@@ -445,12 +464,13 @@ impl StoreProtocol for Redis {
                 return Ok(Some((used, reply)));
             }
         }
-        let refused = |error: &[u8]| match (refusal(error), fault(error)) {
-            (Some(refusal), fault) if !(fault.is_loss && self.fails_over) => {
-                self.refusal = Some(fault.to_string());
-                Ok(refusal)
+        let refused = |error: &[u8]| {
+            let fault = fault(error);
+            if fault.is_loss && self.fails_over {
+                return Err(fault);
             }
-            (_, fault) => Err(fault),
+            self.refusal = Some(fault.to_string());
+            Ok(refusal(error).unwrap_or(Refusal::Unsettled))
         };
         let reply = due.reply(received, &mut self.answer, refused)?;
         if let Some((_, Reply::Answer(_))) = reply {

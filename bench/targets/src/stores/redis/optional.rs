@@ -3,7 +3,7 @@
 
 use super::errors::{is_of_state, refusal};
 use super::value::{Value, ask, encoded};
-use crate::store::{ABSENT_KEY, Fault, StoreStream};
+use crate::store::{Fault, PROBE_ATTEMPTS, StoreStream};
 
 pub(super) const PING: &str = "PING";
 pub(super) const INFO_SENTINEL: &str = "INFO sentinel";
@@ -15,8 +15,6 @@ pub(super) const SCRIPT: &str = "SCRIPT";
 pub(super) const WAIT: &str = "WAIT";
 pub(super) const MGET: &str = "MGET";
 pub(super) const MSET: &str = "MSET";
-/// The key with which the relay tries `MSET`.
-const WRITTEN_KEY: &str = "batchkv-probe-mset";
 /// Those that only ask. An error is an answer to these, which tells nothing.
 pub(super) const QUESTIONS: [&str; 6] = [
     PING,
@@ -41,7 +39,18 @@ pub(super) async fn ask_optional(
 
 /// Makes sure that the server speaks the protocol and lets this client in. `login` is its reply to `AUTH`.
 pub(super) async fn probe_get(store: &mut StoreStream, login: Value) -> Result<(), Fault> {
-    let reply = ask(store, &["GET", ABSENT_KEY]).await?;
+    let get = encoded(&["GET", &store.probe_key()]);
+    let mut reply = store.ask(&get, Value::parse).await?;
+    for _ in 1..PROBE_ATTEMPTS {
+        if !matches!(&reply, Value::Error(error) if refusal(error.as_bytes()).is_none()) {
+            break;
+        }
+        // A store may hang up after an error. The error then says more.
+        match store.ask(&get, Value::parse).await {
+            Ok(again) => reply = again,
+            Err(_) => break,
+        }
+    }
     match &reply {
         Value::Error(error) if error.starts_with("NOAUTH") => login.accepted("the login")?,
         // A sentinel has no `GET`, and another server of a cluster may have the key.
@@ -53,24 +62,30 @@ pub(super) async fn probe_get(store: &mut StoreStream, login: Value) -> Result<(
 
 /// Whether the store takes an optional command. After `false` the connection is unusable.
 pub(super) async fn probe(store: &mut StoreStream, command: &str) -> Result<bool, Fault> {
+    let absent_key = store.probe_key();
+    let written_key = format!("{absent_key}-mset");
     let arguments: &[&str] = match command {
         CONFIG_GET => &["io-threads"],
         SCRIPT => &["EXISTS", "0"],
         WAIT => &["0", "1"],
-        MGET => &[ABSENT_KEY, WRITTEN_KEY],
-        MSET => &[WRITTEN_KEY, "0"],
+        MGET => &[&absent_key, &written_key],
+        MSET => &[&written_key, "0"],
         _ => &[],
     };
-    // If the store ignores the command, the first reply is the get's. If it hangs up after an error, there is no second.
-    let commands = [
-        encoded(&words(command, arguments)),
-        encoded(&["GET", ABSENT_KEY]),
-    ];
-    let reply = store.ask(&commands.concat(), Value::parse).await?;
+    // The last reply on this connection was that to a get.
+    let refuses_gets = store.last_error.is_some();
+    let get = encoded(&["GET", &absent_key]);
+    let command_bytes = encoded(&words(command, arguments));
+    let unsent = store.begin_probe(&command_bytes, &get).await?;
+    let reply = store.ask(b"", Value::parse).await?;
     if reply == Value::Nothing {
         return Ok(false);
     }
-    let got = store.ask(b"", Value::parse).await?;
+    let got = store.ask(unsent, Value::parse).await?;
+    // The store has sent several replies to the command, and the get's is still to come.
+    if got != Value::Nothing && !refuses_gets {
+        return Ok(false);
+    }
     // A sentinel tells nothing of its primary's commands.
     let is_sentinel = matches!(got, Value::Error(error) if error.starts_with("ERR"));
     match reply {
@@ -79,7 +94,7 @@ pub(super) async fn probe(store: &mut StoreStream, command: &str) -> Result<bool
         }
         _ if command == MSET => {
             // A store without `DEL` keeps the key. No other probe follows on this connection.
-            let _ = ask(store, &["DEL", WRITTEN_KEY]).await;
+            let _ = ask(store, &["DEL", &written_key]).await;
             Ok(true)
         }
         _ => Ok(true),

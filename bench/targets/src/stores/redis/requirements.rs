@@ -5,18 +5,19 @@ use super::optional::WAIT;
 use super::status;
 use super::value::{Value, ask};
 use crate::run_settings::RunSettings;
-use crate::store::{ABSENT_KEY, Fault, StoreStream};
+use crate::store::{Fault, StoreStream};
 
 /// These tries change no record.
 pub(super) async fn check_commands(
     store: &mut StoreStream,
     run: &RunSettings,
 ) -> Result<(), Fault> {
+    let key = run.probe_key();
     if run.has_deletes {
-        check_command(store, &["DEL", ABSENT_KEY], "delete").await?;
+        check_command(store, &["DEL", &key], "delete").await?;
     }
     if run.has_conditional_puts {
-        check_command(store, &["EVAL", "return 0", "1", ABSENT_KEY], "cas").await?;
+        check_command(store, &["EVAL", "return 0", "1", &key], "cas").await?;
     }
     Ok(())
 }

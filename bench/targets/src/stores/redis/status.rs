@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use batchkv_protocol::Counters;
 
 use super::optional::{CONFIG_GET, INFO_ALL, TIME, ask_optional};
+use super::value::Value;
 use crate::store::{Fault, Removed, StoreStatus, StoreStream};
 
 /// Names and values.
@@ -28,6 +29,12 @@ const VERSIONS: [(&str, &str); 6] = [
     ("kvrocks_version", "kvrocks"),
     ("redis_version", "Redis"),
 ];
+
+/// A field of `INFO` that only KeyDB has. It tells its own version as that of Redis.
+const KEYDB_FIELD: &str = "mvcc_depth";
+/// These stores execute commands on several threads. Their "main thread" in `INFO` is the one that answers.
+const WITHOUT_MAIN_THREAD: [&str; 2] = ["Dragonfly", "KeyDB"];
+const MICROS_PER_SEC: u64 = 1_000_000;
 
 /// The number of replicas that are connected to a primary; `None` if the store does not tell it.
 pub(super) async fn replicas(store: &mut StoreStream) -> Result<Option<u64>, Fault> {
@@ -69,10 +76,7 @@ pub(super) async fn status(
         .collect();
     let told = |name: &str| info.get(name).copied();
     let count = |name: &str| told(name).and_then(|count| count.parse().ok()).unwrap_or(0);
-    let mut versions = VERSIONS
-        .iter()
-        .filter_map(|(name, store)| Some((store, told(name)?)));
-    if let Some((name, version)) = versions.next() {
+    if let Some((name, version)) = product(&info) {
         settings.push(("store".into(), format!("{name} {version}")));
     }
     if cached_settings.is_none() {
@@ -91,19 +95,10 @@ pub(super) async fn status(
         deletes: calls("del"),
         ..Counters::default()
     };
-    let cpu_secs = ["used_cpu_user_main_thread", "used_cpu_sys_main_thread"]
-        .map(|name| told(name).and_then(|secs| secs.parse::<f64>().ok()));
     let time = ask_optional(store, TIME, &[]).await?;
-    let time = match time.items() {
-        [secs, micros] => secs.number() * 1_000_000 + micros.number(),
-        _ => 0,
-    };
     Ok(StoreStatus {
-        unix_nanos: time * 1000,
-        threads_cpu_micros: match cpu_secs {
-            [Some(user), Some(system)] => vec![((user + system) * 1e6) as u64],
-            _ => Vec::new(),
-        },
+        unix_nanos: unix_micros(&time).saturating_mul(1000),
+        threads_cpu_micros: main_thread_micros(&info).into_iter().collect(),
         counters: if has_multi {
             Counters::default()
         } else {
@@ -115,4 +110,67 @@ pub(super) async fn status(
             expired: count("expired_keys"),
         }),
     })
+}
+
+/// The store's name and version.
+fn product<'a>(info: &BTreeMap<&str, &'a str>) -> Option<(&'static str, &'a str)> {
+    let told = |(field, name): &(&str, &'static str)| Some((*name, *info.get(field)?));
+    let (name, version) = VERSIONS.iter().find_map(told)?;
+    if info.contains_key(KEYDB_FIELD) {
+        return Some(("KeyDB", version));
+    }
+    Some((name, version))
+}
+
+/// The CPU time of the thread that executes all commands, if the store has one.
+fn main_thread_micros(info: &BTreeMap<&str, &str>) -> Option<u64> {
+    if product(info).is_some_and(|(name, _)| WITHOUT_MAIN_THREAD.contains(&name)) {
+        return None;
+    }
+    let secs = |field| info.get(field)?.parse::<f64>().ok();
+    let cpu_secs = secs("used_cpu_user_main_thread")? + secs("used_cpu_sys_main_thread")?;
+    Some((cpu_secs * 1e6) as u64)
+}
+
+/// The time in a reply to `TIME`; 0 if it has none.
+fn unix_micros(reply: &Value) -> u64 {
+    let [secs, micros] = reply.items() else {
+        return 0;
+    };
+    // Envoy has all microseconds since 1970 in the second item.
+    let micros = micros.number() % MICROS_PER_SEC;
+    secs.number()
+        .saturating_mul(MICROS_PER_SEC)
+        .saturating_add(micros)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_store_with_one_executing_thread_tells_its_load() {
+        for (field, name, micros) in [
+            ("os", "Redis", Some(3_000_000)),
+            ("mvcc_depth", "KeyDB", None),
+            ("dragonfly_version", "Dragonfly", None),
+        ] {
+            let info = BTreeMap::from([
+                ("redis_version", "6.3.4"),
+                ("used_cpu_user_main_thread", "1.0"),
+                ("used_cpu_sys_main_thread", "2.0"),
+                (field, "6.3.4"),
+            ]);
+            assert_eq!(product(&info), Some((name, "6.3.4")));
+            assert_eq!(main_thread_micros(&info), micros, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_time_of_envoy_equals_that_of_redis() {
+        for micros in [250_000, 1_800_000_000_250_000] {
+            let reply = Value::List(vec![Value::Number(1_800_000_000), Value::Number(micros)]);
+            assert_eq!(unix_micros(&reply), 1_800_000_000_250_000);
+        }
+    }
 }

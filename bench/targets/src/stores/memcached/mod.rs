@@ -4,19 +4,24 @@
 //! `set` and `delete`. Old versions and stores without meta commands get these classic commands, too.
 //! Updates are always classic: `set`, `incr`, `gets`, `cas`, `add`.
 
-use std::collections::{BTreeMap, VecDeque};
+mod questions;
+
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use batchkv_protocol::{Answer, Counters, Operation, Refusal};
 
+use self::questions::{
+    NAME, ask_logged_in, ask_statistics, fault, is_error, is_old, statistics, text_line,
+};
 use crate::endpoint::Endpoint;
+use crate::run_settings::RunSettings;
 use crate::store::{
-    ABSENT_KEY, Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream,
+    Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream, answers_text,
 };
 use crate::text::{line, number, put_key, put_number, short_value, value, value_length};
 use crate::update::{AnswerBuffer, StoreUpdate, untranslatable};
 
-const NAME: &str = "memcached";
 const KEY_BYTES_MAX: usize = 250;
 /// The settings that decide about speed, as `stats settings` calls them.
 const SETTINGS: [&str; 3] = ["num_threads", "maxbytes", "reqs_per_event"];
@@ -29,8 +34,6 @@ const COUNTERS: [&str; 6] = [
     "delete_hits",
     "delete_misses",
 ];
-/// Earlier versions have no meta commands, or `ms` in another form.
-const META_VERSION_MIN: [u64; 3] = [1, 6, 10];
 /// An item has these bytes besides key and value: its header, and the ends of key and value.
 const ITEM_OVERHEAD_BYTES: usize = 48 + 1 + 2;
 /// Unless memcached runs with `-C`, an item has a version, too.
@@ -42,8 +45,6 @@ const NO_OPERATION: &str = "mn";
 const META_GET: &str = "mg";
 const STATS: &str = "stats";
 const STATS_SETTINGS: &str = "stats settings";
-const UNAUTHENTICATED: &str = "CLIENT_ERROR unauthenticated";
-const LOGIN_CURE: &str = "give user and password as memcached://USER:PASSWORD@HOST:PORT";
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
@@ -99,7 +100,25 @@ impl StoreProtocol for Memcached {
         })
     }
 
-    fn optional_commands(&self) -> Vec<&'static str> {
+    fn of_contract() -> Option<Self> {
+        Some(Self {
+            is_classic: true,
+            ..Self::default()
+        })
+    }
+
+    fn contract_reply(key: &str, answer: Answer<'_>) -> Vec<u8> {
+        match answer {
+            Answer::Value(value) => {
+                let head = format!("VALUE {key} 0 {}\r\n", value.len());
+                [head.as_bytes(), value, b"\r\nEND\r\n"].concat()
+            }
+            Answer::Missing => b"END\r\n".to_vec(),
+            _ => b"STORED\r\n".to_vec(),
+        }
+    }
+
+    fn optional_commands(&self, _run: &RunSettings) -> Vec<&'static str> {
         vec![NO_OPERATION, META_GET, STATS, STATS_SETTINGS]
     }
 
@@ -108,32 +127,40 @@ impl StoreProtocol for Memcached {
         endpoint: &Endpoint,
         store: &mut StoreStream,
     ) -> Result<(), Fault> {
-        match &*ask_logged_in(endpoint, store, &format!("get {ABSENT_KEY}")).await? {
+        let key = store.probe_key();
+        let get = Operation::Get {
+            key: key.as_bytes().into(),
+        };
+        if let Err((_, reason)) = self.check(&get) {
+            return Err(Fault::new(format!("{reason}: change --key-prefix")));
+        }
+        match &*ask_logged_in(endpoint, store, &format!("get {key}")).await? {
             "END" => Ok(()),
             other => Err(fault(other.as_bytes())),
         }
     }
 
     async fn probe(&self, command: &'static str, store: &mut StoreStream) -> Result<bool, Fault> {
-        let arguments = if command == META_GET {
-            format!(" {ABSENT_KEY} v")
+        let key = store.probe_key();
+        let line = if command == META_GET {
+            format!("{command} {key} v\r\n")
         } else {
-            String::new()
+            format!("{command}\r\n")
         };
-        // If the store ignores the command, the first reply is the get's.
-        let commands = format!("{command}{arguments}\r\nget {ABSENT_KEY}\r\n");
+        let get = format!("get {key}\r\n");
+        let unsent = store.begin_probe(line.as_bytes(), get.as_bytes()).await?;
         let is_taken = match command {
-            NO_OPERATION => store.ask(commands.as_bytes(), text_line).await? == "MN",
-            META_GET => store.ask(commands.as_bytes(), text_line).await? == "EN",
-            _ => !store.ask(commands.as_bytes(), statistics).await?.is_empty(),
+            NO_OPERATION => store.ask(b"", text_line).await? == "MN",
+            META_GET => store.ask(b"", text_line).await? == "EN",
+            _ => !store.ask(b"", statistics).await?.is_empty(),
         };
-        Ok(is_taken && store.ask(b"", text_line).await? == "END")
+        Ok(is_taken && store.ask(unsent, text_line).await? == "END")
     }
 
     async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
         self.has_tls = endpoint.has_tls;
         let (command, expected) = if store.lacks(NO_OPERATION) {
-            (format!("get {ABSENT_KEY}"), "END")
+            (format!("get {}", store.probe_key()), "END")
         } else {
             (NO_OPERATION.to_owned(), "MN")
         };
@@ -270,6 +297,10 @@ impl StoreProtocol for Memcached {
         }
     }
 
+    fn awaits_reply(&self) -> bool {
+        !self.due.is_empty()
+    }
+
     fn reply<'a>(&'a mut self, received: &'a [u8]) -> Parsed<Reply<'a>> {
         let due = match self.due.front() {
             None if received.is_empty() => return Ok(None),
@@ -374,6 +405,9 @@ impl Memcached {
             (ExpectedReply::Update, b"EXISTS" | b"NOT_STORED") => (at, self.answer.conflict(true)),
             (ExpectedReply::Update, b"NOT_FOUND") => (at, self.answer.conflict(false)),
             (ExpectedReply::Update, error) => (at, self.refused_put(error)?),
+            // The error takes the place of the `END` that is due next.
+            (ExpectedReply::VersionedGet, error) if is_error(error) => (0, self.failed(error)),
+            (ExpectedReply::Increment, error) if is_error(error) => (at, self.failed(error)),
             _ => return Err(fault(received)),
         };
         self.due.pop_front();
@@ -439,18 +473,35 @@ impl Memcached {
             (ExpectedReply::Delete, b"HD" | b"DELETED") => Answer::Deleted { existed: true },
             (ExpectedReply::Delete, b"NF" | b"NOT_FOUND") => Answer::Deleted { existed: false },
             (ExpectedReply::Set, error) => self.refused_put(error)?,
+            // One error ends a `get`: it fails the remaining keys, and takes the place of the `END`.
+            (ExpectedReply::Value(_), error) if is_error(error) => {
+                return Ok(Some((0, Reply::Answer(self.failed(error)))));
+            }
+            (ExpectedReply::End, error) if is_error(error) => {
+                return Ok(Some((at, Reply::Nothing)));
+            }
+            (_, error) if is_error(error) => self.failed(error),
             _ => return Err(fault(received)),
         };
         Ok(Some((at, Reply::Answer(answer))))
     }
 
-    /// The answer to a put that found no room. After other errors, such as a proxy's, the outcome is unknown.
+    /// The answer to an operation whose outcome an error leaves unknown, such as a proxy's timeout.
+    fn failed(&mut self, error: &[u8]) -> Answer<'static> {
+        self.refusal = Some(answers_text(error));
+        Answer::Refused(Refusal::Unsettled)
+    }
+
+    /// The answer to a put that has got an error.
     fn refused_put(&mut self, error: &[u8]) -> Result<Answer<'static>, Fault> {
         let text = String::from_utf8_lossy(error);
         let (refusal, cure) = match &*text {
             "SERVER_ERROR object too large for cache" => (Refusal::ValueTooLong, "raise its -I"),
             "SERVER_ERROR out of memory storing object" => (Refusal::OutOfMemory, "raise its -m"),
-            _ => return Err(fault(error)),
+            _ if text.starts_with("SERVER_ERROR") => return Ok(self.failed(error)),
+            // The store may take the value for further commands, whose replies would pass for those of later operations.
+            _ if is_error(error) => return Err(Fault::lost(answers_text(error))),
+            _ => return Err(Fault::foreign(NAME, error)),
         };
         self.refusal = Some(format!(
             "memcached answers \"{text}\", and has deleted the key's old record if there was one: {cure}"
@@ -466,100 +517,9 @@ fn found<'a>(received: &'a [u8], at: usize, length: &[u8]) -> Parsed<Reply<'a>> 
     Ok(found.map(|(used, value)| (used, Reply::Answer(Answer::Value(value)))))
 }
 
-/// A reply that is not the expected one.
-fn fault(received: &[u8]) -> Fault {
-    let text = String::from_utf8_lossy(received);
-    let head = text.lines().next().unwrap_or_default();
-    match head.split(' ').next() {
-        Some("ERROR" | "CLIENT_ERROR" | "SERVER_ERROR") => {
-            Fault::new(format!("it answers {head:?}"))
-        }
-        _ => Fault::foreign(NAME, received),
-    }
-}
-
-/// Logs in at a memcached with `-Y`.
-async fn log_in(endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
-    let (Some(user), Some(password)) = (&endpoint.user, &endpoint.password) else {
-        let text = format!("it answers {UNAUTHENTICATED:?}: {LOGIN_CURE}");
-        return Err(Fault::new(text));
-    };
-    let login = format!("{user} {password}");
-    let command = format!("set login 0 0 {}\r\n{login}\r\n", login.len());
-    match &*store.ask(command.as_bytes(), text_line).await? {
-        "STORED" => Ok(()),
-        error => Err(Fault::new(format!(
-            "the login failed: {}: {LOGIN_CURE}",
-            fault(error.as_bytes())
-        ))),
-    }
-}
-
-fn is_old(version: &str) -> bool {
-    let numbers = version.split(|letter: char| !letter.is_ascii_digit());
-    let numbers = numbers.map_while(|digits| number(digits.as_bytes()));
-    numbers.lt(META_VERSION_MIN)
-}
-
-fn text_line(received: &[u8]) -> Parsed<String> {
-    let text = |head: &[u8]| String::from_utf8_lossy(head.trim_ascii_end()).into_owned();
-    Ok(line(received)?.map(|(head, used)| (used, text(head))))
-}
-
-/// Empty if the store does not take the command.
-async fn ask_statistics(
-    store: &mut StoreStream,
-    command: &str,
-) -> Result<BTreeMap<String, String>, Fault> {
-    if store.lacks(command) {
-        return Ok(BTreeMap::new());
-    }
-    store
-        .ask(format!("{command}\r\n").as_bytes(), statistics)
-        .await
-}
-
-/// Sends a command of one line, after a login if the store asks for one. Returns the first line of the reply.
-async fn ask_logged_in(
-    endpoint: &Endpoint,
-    store: &mut StoreStream,
-    command: &str,
-) -> Result<String, Fault> {
-    let command = format!("{command}\r\n");
-    let reply = store.ask(command.as_bytes(), text_line).await?;
-    // A login is a `set`, so a store that needs none would keep the password as a record.
-    if reply != UNAUTHENTICATED {
-        return Ok(reply);
-    }
-    log_in(endpoint, store).await?;
-    store.ask(command.as_bytes(), text_line).await
-}
-
-/// The lines `STAT NAME VALUE` up to `END`; `None` if they are incomplete.
-fn statistics(received: &[u8]) -> Parsed<BTreeMap<String, String>> {
-    let (mut found, mut at) = (BTreeMap::new(), 0);
-    while let Some((used, text)) = text_line(&received[at..])? {
-        at += used;
-        if text == "END" {
-            return Ok(Some((at, found)));
-        }
-        let (name, value) = { text.strip_prefix("STAT ") }
-            .map(|rest| rest.split_once(' ').unwrap_or((rest, "")))
-            .ok_or_else(|| fault(text.as_bytes()))?;
-        found.insert(name.to_owned(), value.to_owned());
-    }
-    Ok(None)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn meta_commands_need_1_6_10() {
-        let versions = ["1.4.25 Ubuntu", "1.6.9", "1.6.10", "1.6.38-rc1", "1.10.0"];
-        assert_eq!(versions.map(is_old), [true, true, false, false, false]);
-    }
 
     #[test]
     fn an_oversized_put_is_not_sent() {

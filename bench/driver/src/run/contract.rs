@@ -1,0 +1,142 @@
+//! Tries another store's contract: before the run if the launcher has started the store, and else when the run has trouble.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use batchkv_targets::{Diagnosis, Occasion, Target};
+
+use super::Run;
+use crate::terminal::say;
+
+/// A running store gets its diagnosis when it has answered nothing for this long before the workload.
+const STALL_TIME: Duration = Duration::from_secs(2);
+
+/// The run has not begun, because the store breaks its contract. The text has several lines.
+#[derive(Debug, thiserror::Error)]
+#[error("{target} cannot be measured.\n{text}")]
+pub(crate) struct ContractBreach {
+    target: String,
+    text: String,
+}
+
+impl ContractBreach {
+    fn new(target: &Target, text: String) -> Self {
+        let target = target.to_string();
+        Self { target, text }
+    }
+}
+
+fn warn(text: &str) {
+    say(format_args!("warning: {text}"));
+}
+
+impl Run {
+    /// Makes sure that the targets can be measured.
+    ///
+    /// # Errors
+    /// When one cannot, or the run ends meanwhile.
+    pub(super) async fn check_targets(&mut self) -> anyhow::Result<()> {
+        let config = Arc::clone(&self.config);
+        if config.started_store.is_some() {
+            // All shards run the same program.
+            if config.member.client == 0 {
+                self.try_contract(&config.targets[0]).await?;
+            }
+            self.await_clients().await?;
+        }
+        for target in &config.targets {
+            let checked = target.check().await;
+            if let Some(breach) = checked.as_ref().err().filter(|it| it.is_breach()) {
+                bail!(ContractBreach::new(target, breach.to_string()));
+            }
+            if checked.is_err()
+                && let Some(text) = self.diagnosis(target, Occasion::Trouble).await
+            {
+                bail!(ContractBreach::new(target, text));
+            }
+            for warning in checked.with_context(|| format!("{target} cannot be measured"))? {
+                warn(&warning);
+            }
+        }
+        Ok(())
+    }
+
+    async fn try_contract(&mut self, target: &Target) -> anyhow::Result<()> {
+        let diagnosis = tokio::select! {
+            // A probe may end the store, and with it the launcher ends this client.
+            biased;
+            diagnosis = target.try_contract(Occasion::BeforeRun, self.probe_id(), warn) => diagnosis,
+            () = self.signals.next() => bail!("interrupted before the run began"),
+        };
+        match self.take_diagnosis(diagnosis) {
+            Some(text) => bail!(ContractBreach::new(target, text)),
+            None => Ok(()),
+        }
+    }
+
+    /// The store's shards and clients must not share a probe's key.
+    fn probe_id(&self) -> u16 {
+        (self.outcome.run as u16).wrapping_add(self.config.member.client as u16)
+    }
+
+    /// Returns the text of a breach that allows no run. A wrong order allows one, and makes it INVALID.
+    fn take_diagnosis(&mut self, diagnosis: Diagnosis) -> Option<String> {
+        match diagnosis {
+            Diagnosis::WrongOrder { text, finding } => {
+                warn(&text);
+                self.outcome.wrong_order = Some(finding);
+                None
+            }
+            Diagnosis::WrongReply(text) | Diagnosis::NoReply(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// A running store gets one diagnosis in a run, by client 0.
+    async fn diagnosis(&mut self, target: &Target, occasion: Occasion) -> Option<String> {
+        if self.config.started_store.is_some()
+            || self.has_diagnosis
+            || self.config.member.client > 0
+        {
+            return None;
+        }
+        let diagnosis = target.try_contract(occasion, self.probe_id(), warn).await;
+        self.has_diagnosis = !matches!(diagnosis, Diagnosis::Kept | Diagnosis::NotTried);
+        self.take_diagnosis(diagnosis)
+    }
+
+    /// Shows the rules that a running store breaks, as the likely cause of the run's trouble.
+    pub(super) async fn explain_trouble(&mut self) {
+        for target in &Arc::clone(&self.config).targets {
+            if let Some(text) = self.diagnosis(target, Occasion::Trouble).await {
+                warn(&format!(
+                    "this is the likely cause of the trouble with {target}.\n{text}"
+                ));
+            }
+        }
+    }
+
+    /// Explains the first stall before the workload. The run waits on, because the store may only be slow.
+    pub(super) async fn explain_stall(&mut self) {
+        let quiet_since = self.last_answer.max(self.progress.began());
+        if self.progress.is_loading() && !self.has_stalled && quiet_since.elapsed() > STALL_TIME {
+            self.has_stalled = true;
+            self.explain_trouble().await;
+        }
+    }
+
+    /// After the workers' connections have closed: explains a failed run, and tries the order in a pipeline after any other.
+    pub(super) async fn diagnose_after_run(&mut self) {
+        if self.outcome.interrupted {
+            return;
+        }
+        if self.outcome.has_faults() {
+            return self.explain_trouble().await;
+        }
+        for target in &Arc::clone(&self.config).targets {
+            // The run was correct, so only a wrong order counts.
+            let _other_breach = self.diagnosis(target, Occasion::AfterRun).await;
+        }
+    }
+}

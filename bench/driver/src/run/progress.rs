@@ -1,0 +1,236 @@
+//! Pure: the lines that show a long step's progress, and the hints that a run will take far longer than its window.
+
+use std::time::{Duration, Instant};
+
+use crate::command::config::Config;
+use crate::command::load_size::LoadOrigin;
+use crate::load::report::WorkerProgress;
+use crate::terminal::{counted, grouped};
+
+/// A step that is done sooner prints nothing.
+const LINE_PAUSE: Duration = Duration::from_secs(2);
+/// A rate is estimated only after this time.
+const ESTIMATE_TIME: Duration = Duration::from_secs(2);
+/// Loading that needs longer gets a hint. The hint's records load within a sixth of this time.
+const LOADING_SECS_MAX: f64 = 60.0;
+/// A load that needs longer for its answers gets a hint.
+const DRAINING_SECS_MAX: f64 = 10.0;
+
+/// The steps for which the name decides about a hint.
+pub(super) const SURVEY: &str = "survey";
+/// These two have their own line for each second.
+pub(super) const LOAD: &str = "load";
+pub(super) const WORKLOAD: &str = "workload";
+
+/// The progress of all workers in the current step.
+#[derive(Debug)]
+pub(super) struct Progress {
+    step: &'static str,
+    began: Instant,
+    shown: Instant,
+    /// By worker: its ended operations in the whole run, and those that it still waits for.
+    workers: Vec<(u64, u64)>,
+    /// The ended operations of all workers when the step began.
+    ended_before: u64,
+    has_hinted_at_records: bool,
+    has_hinted_at_load: bool,
+}
+
+impl Progress {
+    pub(super) fn new() -> Self {
+        Self {
+            step: WORKLOAD,
+            began: Instant::now(),
+            shown: Instant::now(),
+            workers: Vec::new(),
+            ended_before: 0,
+            has_hinted_at_records: false,
+            has_hinted_at_load: false,
+        }
+    }
+
+    pub(super) fn begin(&mut self, step: &'static str) {
+        self.step = step;
+        self.began = Instant::now();
+        self.shown = self.began;
+        self.ended_before = self.workers.iter().map(|(ended, _)| ended).sum();
+    }
+
+    /// Whether the run has not reached its workload, or the trial of its load.
+    pub(super) fn is_loading(&self) -> bool {
+        matches!(self.step, SURVEY | LOAD)
+    }
+
+    pub(super) fn began(&self) -> Instant {
+        self.began
+    }
+
+    /// Takes a worker's report at `now`. Returns a line for the terminal, if one is due.
+    pub(super) fn take(
+        &mut self,
+        config: &Config,
+        report: WorkerProgress,
+        now: Instant,
+    ) -> Option<String> {
+        self.workers
+            .resize(config.threads.max(self.workers.len()), (0, 0));
+        self.workers[report.worker] = (report.ended, report.left);
+        // The reports of all workers come at about the same time, so one worker's are enough to look at the sum.
+        if report.worker > 0 || now < self.began + ESTIMATE_TIME {
+            return None;
+        }
+        let ended: u64 = self.workers.iter().map(|(ended, _)| ended).sum();
+        let ended = ended.saturating_sub(self.ended_before);
+        let left: u64 = self.workers.iter().map(|(_, left)| left).sum();
+        let secs = (now - self.began).as_secs_f64();
+        if let Some(hint) = self.hint(config, ended as f64 / secs) {
+            return Some(hint);
+        }
+        if matches!(self.step, LOAD | WORKLOAD) || now < self.shown + LINE_PAUSE {
+            return None;
+        }
+        self.shown = now;
+        let step = self.step;
+        Some(format!(
+            "{step:<8} {secs:>4.0} s  {:>14} operations done, about {} left",
+            grouped(ended),
+            grouped(left)
+        ))
+    }
+
+    fn hint(&mut self, config: &Config, ops_per_sec: f64) -> Option<String> {
+        if ops_per_sec == 0.0 {
+            return None;
+        }
+        if self.is_loading() && !self.has_hinted_at_records {
+            let hint = records_hint(config, self.step, ops_per_sec);
+            self.has_hinted_at_records = hint.is_some();
+            return hint;
+        }
+        if self.step == WORKLOAD && !self.has_hinted_at_load {
+            // Later, a fault of the store would lower the mean rate.
+            self.has_hinted_at_load = true;
+            return load_hint(config, ops_per_sec);
+        }
+        None
+    }
+}
+
+fn records_hint(config: &Config, step: &str, ops_per_sec: f64) -> Option<String> {
+    let records_per_sec = ops_per_sec * f64::from(config.member.clients);
+    let secs = config.spec.records() as f64 / records_per_sec;
+    if !config.load || secs <= LOADING_SECS_MAX {
+        return None;
+    }
+    let fitting = (records_per_sec * LOADING_SECS_MAX / 6.0).max(1.0);
+    let records = 10_u64.pow(fitting.log10() as u32);
+    let at_least = if step == SURVEY { "at least" } else { "about" };
+    Some(format!(
+        "hint: at {} operations per second, loading {} records takes {at_least} {}. For a quick run, use --records {records}",
+        grouped(records_per_sec.ceil() as u64),
+        grouped(config.spec.records()),
+        time_text(secs),
+    ))
+}
+
+/// An open loop's queue follows from its rate, and a default load is already fitted to another store.
+fn load_hint(config: &Config, ops_per_sec: f64) -> Option<String> {
+    let requests = config.tasks as usize * config.window * config.hosts.len();
+    let in_flight = requests.saturating_mul(config.batch_size);
+    let in_flight = in_flight.min(config.in_flight.unwrap_or(usize::MAX)) as u64;
+    let in_flight = in_flight.min(config.operations.unwrap_or(u64::MAX));
+    let secs = in_flight as f64 / ops_per_sec;
+    if config.offer.is_some()
+        || config.load_origin == LoadOrigin::Default
+        || secs <= DRAINING_SECS_MAX
+    {
+        return None;
+    }
+    Some(format!(
+        "hint: the store answers {} operations per second, so the {} in flight take about {} after the window. To end sooner, \
+         use --in-flight {}",
+        grouped(ops_per_sec.ceil() as u64),
+        grouped(in_flight),
+        time_text(secs),
+        (ops_per_sec / 2.0).ceil(),
+    ))
+}
+
+fn time_text(secs: f64) -> String {
+    match secs as usize {
+        secs @ ..120 => format!("{secs} s"),
+        secs @ ..7200 => counted(secs / 60, "minute"),
+        secs => counted(secs / 3600, "hour"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::command::args::Args;
+
+    /// The lines of a step that ends 100 operations per second, for 5 s.
+    fn lines(flags: &str, step: &'static str) -> Vec<String> {
+        let words = format!("batchkv-client --threads 1 {flags}");
+        let config = Config::new(&Args::parse_from(words.split_whitespace()).run).unwrap();
+        let mut progress = Progress::new();
+        progress.begin(step);
+        let began = progress.began();
+        let take = |secs: u64| {
+            let now = began + Duration::from_secs(secs);
+            let report = WorkerProgress {
+                worker: 0,
+                last_answer: now,
+                ended: 100 * secs,
+                left: 1000 - 100 * secs,
+            };
+            progress.take(&config, report, now)
+        };
+        (1..=5).filter_map(take).collect()
+    }
+
+    #[test]
+    fn a_long_step_shows_its_progress_every_2_s() {
+        assert_eq!(
+            lines("", "audit"),
+            [
+                "audit       2 s             200 operations done, about 800 left",
+                "audit       4 s             400 operations done, about 600 left"
+            ]
+        );
+    }
+
+    #[test]
+    fn only_slow_loading_gets_a_hint_at_fewer_records() {
+        let [hint] = &lines("", LOAD)[..] else {
+            panic!()
+        };
+        assert!(
+            hint.contains("about 2 hours") && hint.ends_with("--records 1000"),
+            "{hint}"
+        );
+        assert!(lines("--records 500", LOAD).is_empty());
+    }
+
+    #[test]
+    fn only_a_given_load_that_drains_slowly_gets_a_hint() {
+        let [hint] = &lines("--tasks 8 --batch-size 2048", WORKLOAD)[..] else {
+            panic!()
+        };
+        assert!(
+            hint.contains("16,384 in flight take about 2 minutes")
+                && hint.ends_with("--in-flight 50"),
+            "{hint}"
+        );
+        for flags in [
+            "",
+            "--tasks 8 --batch-size 16",
+            "--in-flight 50",
+            "--rate 100",
+        ] {
+            assert!(lines(flags, WORKLOAD).is_empty(), "{flags}");
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! Tries the rules of docs/your-store.md on a store, and explains each breach.
+//!
+//! - `rules`: each rule, the usual cause of its breach, and the flags that do without it.
+//! - `trials`: the commands that try the rules. A trial has its own connection and its own key.
+//! - `attempt`: executes a trial, and judges the replies with the relay's own parser.
+//! - `breach`: the text for the user.
+//!
+//! A silent trial does not hold up the others, so one diagnosis names all flags that the store needs.
+
+mod attempt;
+mod breach;
+mod rules;
+mod trials;
+
+use std::mem;
+use std::time::{Duration, Instant};
+
+use self::attempt::{Attempt, Outcome};
+use self::breach::{Breach, Symptom, report};
+use self::rules::Rule;
+use self::trials::Trial;
+use crate::access::StoreAccess;
+use crate::store::StoreProtocol;
+
+/// After this time without a byte, a trial counts as silent. Four silent trials still leave the cause within 10 s.
+const SUSPICION_TIME: Duration = Duration::from_millis(1500);
+/// Before a run, a silent trial gets this much more time, because the store may only be slow.
+const SILENCE_TIME: Duration = Duration::from_secs(20);
+
+/// The reason for a diagnosis, which decides its trials.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Occasion {
+    /// The store is starting: only whether it answers a get, on two connections in turn.
+    Start,
+    /// All rules that the run needs.
+    BeforeRun,
+    /// The same rules on a running store, whose run has failed or hangs.
+    Trouble,
+    /// Only the order in a pipeline, which the checks of a run cannot see.
+    AfterRun,
+}
+
+/// The result of the trials. A text has several lines, with the cause and the cure.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Diagnosis {
+    /// No trial has found a breach.
+    Kept,
+    /// The store has no contract, cannot be reached, or refuses commands because of its state.
+    NotTried,
+    /// The only breach is the order in a pipeline. So a run can go on, but its figures are wrong.
+    WrongOrder {
+        /// The whole explanation.
+        text: String,
+        /// One sentence for the verdict.
+        finding: String,
+    },
+    /// A reply was not the one that was due.
+    WrongReply(String),
+    /// Each breach is a silence, a lost connection or an error. A store that is still starting may do that.
+    NoReply(String),
+}
+
+/// See [`Target::try_contract`](crate::Target::try_contract).
+pub(crate) async fn diagnose<P: StoreProtocol>(
+    access: &StoreAccess,
+    occasion: Occasion,
+    id: u16,
+    warn: fn(&str),
+) -> Diagnosis {
+    let Some(protocol) = P::of_contract() else {
+        return Diagnosis::NotTried;
+    };
+    let mut examination = Examination {
+        access,
+        protocol,
+        occasion,
+        key_start: format!("{}-{id:04x}", access.run().probe_key()),
+        is_direct: access.endpoint.is_direct(),
+        attempts: 0,
+        suspicion_time: SUSPICION_TIME,
+        suspects: Vec::new(),
+    };
+    let mut trials = trials::of(occasion, access.run(), &access.options);
+    loop {
+        let Some(left) = examination.try_all(trials).await else {
+            return Diagnosis::NotTried;
+        };
+        let is_only_silent = examination
+            .breaches()
+            .all(|it| it.is_silence() || it.is_of_order());
+        let has_silence = examination.breaches().any(Breach::is_silence);
+        if occasion != Occasion::BeforeRun || !has_silence || !is_only_silent {
+            return examination.diagnosis();
+        }
+        let secs = SILENCE_TIME.as_secs();
+        let likely = report(examination.breaches(), access);
+        warn(&format!(
+            "{likely}\nThe store may only be slow, so the client waits up to {secs} s more."
+        ));
+        if !examination.wait_for_silent_trials().await {
+            return examination.diagnosis();
+        }
+        warn("The store has answered after all.");
+        trials = left;
+    }
+}
+
+struct Examination<'a, P> {
+    access: &'a StoreAccess,
+    protocol: P,
+    occasion: Occasion,
+    key_start: String,
+    /// Whether a bare connection to the address reaches the records. If not, it needs a login, or the server that the store names.
+    is_direct: bool,
+    attempts: usize,
+    suspicion_time: Duration,
+    /// The attempts that have found a breach. A silent one can still go on.
+    suspects: Vec<(Attempt<P>, Breach)>,
+}
+
+impl<P: StoreProtocol> Examination<'_, P> {
+    fn breaches(&self) -> impl Iterator<Item = &Breach> + Clone {
+        self.suspects.iter().map(|(_, breach)| breach)
+    }
+
+    /// Returns the trials that an earlier breach has made pointless; `None` if the store allows no trial.
+    async fn try_all(&mut self, trials: Vec<Trial>) -> Option<Vec<Trial>> {
+        let mut left = Vec::new();
+        let mut is_stuck = false;
+        for trial in trials {
+            if is_stuck || self.breaches().any(|it| it.rule.has_cure_of(trial.rule)) {
+                left.push(trial);
+                continue;
+            }
+            let is_first = self.attempts == 0;
+            let (attempt, outcome) = self.try_one(trial.clone()).await;
+            let breach = match outcome {
+                Outcome::NotTried if is_first => return None,
+                Outcome::NotTried | Outcome::Kept => continue,
+                Outcome::Breach(breach) => *breach,
+            };
+            // The run's own failure says that a store has stopped answering.
+            if is_first && breach.is_silence() && self.access.has_answered() {
+                return None;
+            }
+            is_stuck = breach.rule.is_basic();
+            if breach.rule == Rule::NextConnection && !self.suspects.is_empty() {
+                // An earlier trial has ended the server, or still blocks it.
+                left.push(trial);
+            } else {
+                self.suspects.push((attempt, breach));
+            }
+        }
+        Some(left)
+    }
+
+    async fn try_one(&mut self, trial: Trial) -> (Attempt<P>, Outcome) {
+        let bare = self.attempt(trial.clone()).await;
+        let needs_opening = match &bare.1 {
+            Outcome::Kept => false,
+            Outcome::NotTried => bare.0.has_error_reply(),
+            Outcome::Breach(breach) => breach.rule.is_basic() && breach.symptom == Symptom::Error,
+        };
+        if !self.is_direct || !needs_opening || self.access.open::<P>().await.is_err() {
+            return bare;
+        }
+        // A sentinel, a member of a cluster and a store with a password refuse a bare get.
+        self.is_direct = false;
+        self.attempt(trial).await
+    }
+
+    async fn attempt(&mut self, trial: Trial) -> (Attempt<P>, Outcome) {
+        self.attempts += 1;
+        let key = format!("{}-{}", self.key_start, self.attempts);
+        let mut attempt = Attempt::new(self.protocol.clone(), trial, key, self.is_direct);
+        let outcome = attempt.advance(self.access, self.suspicion_time).await;
+        let outlasts_run = matches!(self.occasion, Occasion::Trouble | Occasion::AfterRun);
+        if outlasts_run && self.access.survives_unknown_commands() {
+            attempt.delete_key().await;
+        }
+        (attempt, outcome)
+    }
+
+    /// Returns whether the store was only slow.
+    async fn wait_for_silent_trials(&mut self) -> bool {
+        let began = Instant::now();
+        let mut was_slow = true;
+        for (mut attempt, mut breach) in mem::take(&mut self.suspects) {
+            if breach.is_silence() && was_slow {
+                let Outcome::Breach(later) = attempt.advance(self.access, SILENCE_TIME).await
+                else {
+                    continue;
+                };
+                breach = *later;
+                was_slow = breach.is_of_order();
+            }
+            self.suspects.push((attempt, breach));
+        }
+        self.suspicion_time = SILENCE_TIME.min(2 * (self.suspicion_time + began.elapsed()));
+        was_slow
+    }
+
+    fn diagnosis(&self) -> Diagnosis {
+        let text = report(self.breaches(), self.access);
+        let is_wrong_reply =
+            |it: &Breach| matches!(it.symptom, Symptom::Malformed | Symptom::WrongAnswer);
+        match &self.suspects[..] {
+            [] => Diagnosis::Kept,
+            [(_, only)] if only.is_of_order() => Diagnosis::WrongOrder {
+                text,
+                finding: only.order_finding(),
+            },
+            _ if self.breaches().any(is_wrong_reply) => Diagnosis::WrongReply(text),
+            _ => Diagnosis::NoReply(text),
+        }
+    }
+}

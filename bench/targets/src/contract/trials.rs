@@ -1,0 +1,250 @@
+//! The commands that try the rules which a run needs.
+
+use super::Occasion;
+use super::rules::Rule;
+use crate::options::Options;
+use crate::run_settings::RunSettings;
+
+/// The lengths that are tried below that of the run, so that a breach can name a length that works.
+const VALUE_BYTES_STEPS: [usize; 5] = [32, 128, 900, 4000, 60_000];
+/// With values of 128 bytes, so many pairs of a set and a get exceed the common read buffer of 4 KiB.
+const LONG_PIPELINE_PAIRS: usize = 24;
+const LONG_PIPELINE_VALUE_BYTES_MAX: usize = 128;
+
+/// Exchanges on one key, which has no value at first.
+#[derive(Debug, Clone)]
+pub(super) struct Trial {
+    /// The rule that the trial is for. Its first exchanges may try more basic ones.
+    pub(super) rule: Rule,
+    pub(super) exchanges: Vec<Exchange>,
+}
+
+/// Commands that are sent together, and the rule that their replies try.
+#[derive(Debug, Clone)]
+pub(super) struct Exchange {
+    pub(super) rule: Rule,
+    pub(super) commands: Vec<Command>,
+    /// The number of bytes at the end that follow after a pause.
+    pub(super) late_bytes: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Command {
+    /// With the value that is due.
+    Get(Option<Vec<u8>>),
+    Set(Vec<u8>),
+}
+
+impl Rule {
+    fn exchange(self, commands: impl Into<Vec<Command>>) -> Exchange {
+        Exchange {
+            rule: self,
+            commands: commands.into(),
+            late_bytes: 0,
+        }
+    }
+
+    /// A set, and after its reply a get.
+    fn set_then_get(self, value: &[u8]) -> [Exchange; 2] {
+        [self.exchange([set(value)]), self.exchange([get(value)])]
+    }
+
+    /// A trial that first makes sure that the store still answers.
+    fn trial(self, exchanges: impl IntoIterator<Item = Exchange>) -> Trial {
+        let control = Self::NextConnection.exchange([MISS]);
+        Trial {
+            rule: self,
+            exchanges: [control].into_iter().chain(exchanges).collect(),
+        }
+    }
+}
+
+const MISS: Command = Command::Get(None);
+
+fn set(value: &[u8]) -> Command {
+    Command::Set(value.to_vec())
+}
+
+fn get(value: &[u8]) -> Command {
+    Command::Get(Some(value.to_vec()))
+}
+
+/// The trials in their order. That of a second connection is the last: while it waits, a server may answer no other.
+pub(super) fn of(occasion: Occasion, run: &RunSettings, options: &Options) -> Vec<Trial> {
+    let writes = !run.only_reads;
+    let has_order = writes && !options.is_serial;
+    if occasion == Occasion::Start {
+        return vec![missing_key(Vec::new()), Rule::NextConnection.trial([])];
+    }
+    if occasion == Occasion::AfterRun {
+        return has_order.then(|| order(run)).into_iter().collect();
+    }
+    let mut basics = vec![Rule::NextCommand.exchange([MISS])];
+    if writes {
+        basics.extend([
+            Rule::Set.exchange([set(b"hello")]),
+            Rule::Get.exchange([get(b"hello")]),
+        ]);
+    }
+    let mut trials = vec![missing_key(basics)];
+    if writes {
+        trials.extend(long_values(run.value_bytes_max));
+    }
+    if writes && !options.has_text_values {
+        trials.extend(binary_values(run.value_bytes_max));
+    }
+    if !options.is_serial {
+        trials.extend([pipeline(writes), pieces(writes)]);
+    }
+    trials.extend(has_order.then(|| order(run)));
+    if !run.has_one_connection || run.has_other_clients {
+        trials.push(second_connection(writes));
+    }
+    trials
+}
+
+fn missing_key(then: Vec<Exchange>) -> Trial {
+    let first = Rule::MissingKey.exchange([MISS]);
+    Trial {
+        rule: Rule::MissingKey,
+        exchanges: [first].into_iter().chain(then).collect(),
+    }
+}
+
+fn long_values(bytes_max: usize) -> Vec<Trial> {
+    let shorter = VALUE_BYTES_STEPS
+        .into_iter()
+        .filter(|bytes| *bytes < bytes_max);
+    let mut passed_bytes = None;
+    let trial = |bytes| {
+        let rule = Rule::LongValue {
+            bytes,
+            passed_bytes,
+        };
+        passed_bytes = Some(bytes);
+        rule.trial(rule.set_then_get(&letters(0, bytes)))
+    };
+    shorter.chain([bytes_max]).map(trial).collect()
+}
+
+/// The short values come first, because each has one cause.
+fn binary_values(bytes_max: usize) -> Vec<Trial> {
+    let all_bytes: Vec<u8> = (0..=u8::MAX).collect();
+    let short: [(Rule, &[u8]); 4] = [
+        (Rule::LineEnd, b"a\r\nb"),
+        (Rule::ZeroByte, b"a\0b"),
+        (Rule::InvalidText, b"a\xff\xc3b"),
+        (Rule::AnyByte, b"$1 *2 Ab "),
+    ];
+    // A longer value than the run's could fail for its length alone.
+    let parts = all_bytes.chunks(bytes_max.max(VALUE_BYTES_STEPS[0]));
+    let values = short
+        .into_iter()
+        .chain(parts.map(|part| (Rule::AnyByte, part)));
+    values
+        .map(|(rule, value)| rule.trial(rule.set_then_get(value)))
+        .collect()
+}
+
+fn pipeline(writes: bool) -> Trial {
+    let commands = if writes {
+        [set(b"a"), get(b"a")]
+    } else {
+        [MISS, MISS]
+    };
+    Rule::Pipeline.trial([Rule::Pipeline.exchange(commands)])
+}
+
+/// Cuts a set inside its value, and a get inside its key and inside its last line end.
+fn pieces(writes: bool) -> Trial {
+    let cut = |command, late_bytes| Exchange {
+        late_bytes,
+        ..Rule::Pieces.exchange([command])
+    };
+    let read = if writes { get(b"abcdef") } else { MISS };
+    let write = writes.then(|| cut(set(b"abcdef"), "def\r\n".len()));
+    let reads = [cut(read.clone(), 8), cut(read, 1)];
+    Rule::Pieces.trial(write.into_iter().chain(reads))
+}
+
+fn order(run: &RunSettings) -> Trial {
+    let mut exchanges = Vec::from(Rule::Overwrite.set_then_get(b"first"));
+    exchanges.extend(Rule::Overwrite.set_then_get(b"second"));
+    exchanges.push(Rule::Order.exchange([set(b"a"), set(b"b"), get(b"b")]));
+    let bytes = run.value_bytes_max.clamp(1, LONG_PIPELINE_VALUE_BYTES_MAX);
+    let values = (0..LONG_PIPELINE_PAIRS).map(|pair| letters(pair, bytes));
+    let pairs = values.flat_map(|value| [set(&value), get(&value)]);
+    exchanges.push(Rule::Order.exchange(pairs.collect::<Vec<_>>()));
+    Rule::Order.trial(exchanges)
+}
+
+/// The exchange of the rule [`Rule::SecondConnection`] opens another connection.
+fn second_connection(writes: bool) -> Trial {
+    let write = writes.then(|| Rule::Set.exchange([set(b"hello")]));
+    let read = if writes { get(b"hello") } else { MISS };
+    Rule::SecondConnection.trial(
+        write
+            .into_iter()
+            .chain([Rule::SecondConnection.exchange([read])]),
+    )
+}
+
+/// The alphabet from letter number `first` on, repeated.
+fn letters(first: usize, bytes: usize) -> Vec<u8> {
+    (b'a'..=b'z').cycle().skip(first).take(bytes).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(occasion: Occasion, run: &RunSettings, options: &[&str]) -> Vec<Vec<u8>> {
+        let words: Vec<String> = options.iter().map(ToString::to_string).collect();
+        let trials = of(occasion, run, &Options::new(&words));
+        let commands = trials
+            .into_iter()
+            .flat_map(|it| it.exchanges)
+            .flat_map(|it| it.commands);
+        let value = |command| match command {
+            Command::Set(value) => Some(value),
+            Command::Get(_) => None,
+        };
+        commands.filter_map(value).collect()
+    }
+
+    #[test]
+    fn a_run_that_only_reads_writes_nothing() {
+        let run = RunSettings {
+            only_reads: true,
+            ..RunSettings::default()
+        };
+        for occasion in [
+            Occasion::Start,
+            Occasion::BeforeRun,
+            Occasion::Trouble,
+            Occasion::AfterRun,
+        ] {
+            assert!(written(occasion, &run, &[]).is_empty(), "{occasion:?}");
+        }
+    }
+
+    #[test]
+    fn the_values_have_all_bytes_and_the_runs_length_unless_they_are_text() {
+        for value_bytes_max in [1, 128, 1 << 20] {
+            let run = RunSettings {
+                value_bytes_max,
+                ..RunSettings::default()
+            };
+            let values = written(Occasion::BeforeRun, &run, &[]);
+            assert!((0..=u8::MAX).all(|byte| {
+                values
+                    .iter()
+                    .any(|it| it.len() <= 256 && it.contains(&byte))
+            }));
+            assert!(values.iter().any(|it| it.len() == value_bytes_max));
+            assert!(values.iter().all(|it| it.len() <= value_bytes_max.max(32)));
+            let texts = written(Occasion::BeforeRun, &run, &["text"]);
+            assert!(texts.concat().iter().all(u8::is_ascii_lowercase));
+        }
+    }
+}
