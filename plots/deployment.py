@@ -54,6 +54,37 @@ class NodeUse:
     link_use: float | None  # of the busier direction, 0 to 1; None if the link's rate is unknown
 
 
+@dataclass(frozen=True)
+class ServerCpu:
+    """One server's averages over the measured window."""
+
+    number: int
+    node: str
+    user_cores: float
+    system_cores: float
+    active_threads: int | None
+    # Of its busiest thread.
+    thread_name: str
+    thread_busy: float | None
+
+
+def server_cpu(summary: Summary) -> list[ServerCpu]:
+    """Empty if the launcher did not start the servers, and in results of older programs."""
+    threads = {each["program"]: each for each in summary.get("busiest_threads", ()) if each["role"] == "server"}
+    return [
+        ServerCpu(
+            number=server["server"],
+            node=server["node"],
+            user_cores=server["user_cores"],
+            system_cores=server["system_cores"],
+            active_threads=server["active_threads"],
+            thread_name=threads.get(server["server"], {}).get("name", ""),
+            thread_busy=threads.get(server["server"], {}).get("busy"),
+        )
+        for server in summary.get("server_cpu", ())
+    ]
+
+
 def of(summary: Summary) -> dict:
     """The summary's `deployment`; empty in results of older programs."""
     return summary.get("deployment") or {}

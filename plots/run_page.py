@@ -62,6 +62,7 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
             notices=list(filter(None, [deployment.testbed_notice(summary)])),
             sentences=[
                 _result(summary),
+                *store_sentences(summary),
                 *map(events.sentence, events.read(directory)),
                 *_sentences(summary),
                 *retries(summary),
@@ -110,6 +111,23 @@ def _result(summary: Summary) -> str:
     doubted = caveats.doubted([summary])
     sound = f"The figures are sound: the checks found no fault in {summary['measured_secs']:g} measured seconds."
     return " ".join([*findings.limits(summary), f"In doubt: {doubted}." if doubted else sound])
+
+
+def store_sentences(summary: Summary) -> list[str]:
+    """The CPU time of the busiest server, and whether more connections would help. An INVALID run shows neither."""
+    if summary["verdict"] == "INVALID":
+        return []
+    said = []
+    if servers := deployment.server_cpu(summary):
+        server = max(servers, key=lambda each: each.user_cores + each.system_cores)
+        text = f"Server {server.number} used {server.user_cores:.2f} cores in user mode"
+        text += f" and {server.system_cores:.2f} in the kernel."
+        if server.thread_busy is not None:
+            text += f" Its busiest thread, {server.thread_name}, was {percent(server.thread_busy, 0)} busy."
+        said.append(text)
+    if advice := summary.get("connection_advice"):
+        said.append(f"Connections: {advice['text']}.")
+    return said
 
 
 def _sentences(summary: Summary) -> list[str]:

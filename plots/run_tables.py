@@ -12,7 +12,8 @@ LATENCIES = {name: name for name in ("mean", "p50", "p95", "p99")} | {"p999": "p
 
 
 def results(summary: Summary) -> list[Table]:
-    return page.filled([_latency_table(summary), _nodes_table(summary), _servers_table(summary)])
+    tables = [_latency_table(summary), _nodes_table(summary), _servers_table(summary), _server_cpu_table(summary)]
+    return page.filled(tables)
 
 
 def details(summary: Summary) -> list[Table]:
@@ -127,6 +128,36 @@ def _servers_table(summary: Summary) -> Table:
             Column("unknown", "", "number"),
         ],
         rows=[row(index, server) for index, server in enumerate(summary["per_server"])],
+    )
+
+
+def _server_cpu_table(summary: Summary) -> Table:
+    def row(server: deployment.ServerCpu) -> list[Cell]:
+        return [
+            page.number(str(server.number), server.number),
+            Cell(server.node, server.node, "word"),
+            page.number(f"{server.user_cores:.2f}", server.user_cores),
+            page.number(f"{server.system_cores:.2f}", server.system_cores),
+            page.number(str(server.active_threads), server.active_threads),
+            Cell(server.thread_name, server.thread_name),
+            page.number(f"{(server.thread_busy or 0) * 100:.0f}", server.thread_busy),
+        ]
+
+    return Table(
+        key="server-cpu",
+        title="CPU time of the servers",
+        note="Averages over the measured window, with all processes of a server. System time is spent in the kernel, "
+        "for example on sockets and files.",
+        columns=[
+            Column("server", "", "number"),
+            Column("node"),
+            Column("user", "cores", "number"),
+            Column("system", "cores", "number"),
+            Column("active threads", "", "number"),
+            Column("busiest thread"),
+            Column("busy", "%", "number"),
+        ],
+        rows=[row(server) for server in deployment.server_cpu(summary)],
     )
 
 

@@ -20,6 +20,9 @@ class Summary(TypedDict, total=False):
     findings: list[Finding]
     checked: list[dict[str, str]]
     bottleneck: dict[str, str]
+    connection_advice: dict[str, Any]
+    busiest_threads: list[dict[str, Any]]
+    server_cpu: list[dict[str, Any]]
     flags: dict[str, str]
     workload: dict[str, str]
     commit: str

@@ -9,7 +9,7 @@ use nix::unistd::{SysconfVar, sysconf};
 
 use crate::link_counters::LinkCounters;
 use crate::proc_files::{self, CpuTicks, KernelStat, ProcessStat};
-use crate::resource_series::{COLUMNS, LINK_COLUMNS, core_columns};
+use crate::resource_series::{COLUMNS, LINK_COLUMNS, PROCESS_SYSTEM_COLUMN, core_columns};
 use crate::shaping::shaped_rates;
 use crate::thread_times::{ThreadTimes, secs};
 
@@ -55,8 +55,9 @@ impl Sampler {
     pub fn columns() -> Result<Vec<String>, SampleError> {
         let cores = kernel_stat()?.cores.len();
         let fixed = COLUMNS.iter().map(|column| (*column).to_owned());
-        let links = LINK_COLUMNS.map(str::to_owned);
-        Ok(fixed.chain(core_columns(cores)).chain(links).collect())
+        let last = LINK_COLUMNS.into_iter().chain([PROCESS_SYSTEM_COLUMN]);
+        let last = last.map(str::to_owned);
+        Ok(fixed.chain(core_columns(cores)).chain(last).collect())
     }
 
     /// A row, in the order of [`columns`](Self::columns). Counters run since the machine's or the
@@ -65,14 +66,18 @@ impl Sampler {
     /// # Errors
     /// When the kernel's counters cannot be read.
     pub fn sample(&mut self) -> Result<Vec<f64>, SampleError> {
-        let (process_memory, process_secs) = read("/proc/self/stat", |text| {
+        let (process_memory, ticks, system_ticks) = read("/proc/self/stat", |text| {
             let process = proc_files::process_stat(text)?;
-            Some((resident_bytes(&process), secs(process.cpu_ticks)))
+            Some((
+                resident_bytes(&process),
+                process.cpu_ticks,
+                process.system_ticks,
+            ))
         })?;
-        self.sample_for(process_memory, process_secs)
+        self.sample_with(process_memory, secs(ticks), secs(system_ticks))
     }
 
-    /// As [`sample`](Self::sample), with the resident bytes and the CPU seconds of another program.
+    /// Only for the released driver, which does not know a program's time in the kernel.
     ///
     /// # Errors
     /// When the kernel's counters cannot be read.
@@ -81,6 +86,20 @@ impl Sampler {
         &mut self,
         process_memory: u64,
         process_secs: f64,
+    ) -> Result<Vec<f64>, SampleError> {
+        self.sample_with(process_memory, process_secs, 0.0)
+    }
+
+    /// As [`sample`](Self::sample), with the resident bytes and the CPU seconds of another program, and their part in the kernel.
+    ///
+    /// # Errors
+    /// When the kernel's counters cannot be read.
+    #[doc(hidden)]
+    pub fn sample_with(
+        &mut self,
+        process_memory: u64,
+        process_secs: f64,
+        process_system_secs: f64,
     ) -> Result<Vec<f64>, SampleError> {
         let kernel = kernel_stat()?;
         let memory_used = read("/proc/meminfo", |text| {
@@ -114,6 +133,7 @@ impl Sampler {
         row.extend(kernel.cores.iter().flat_map(core_secs));
         row.push(self.links.without_loopback.received_bytes as f64);
         row.push(self.links.without_loopback.sent_bytes as f64);
+        row.push(process_system_secs);
         Ok(row)
     }
 }

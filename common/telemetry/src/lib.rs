@@ -7,6 +7,7 @@
 //! - [`kernel_counters`] reads the kernel's counters (Linux), which `proc_files` parses.
 //! - `link_counters` sums the traffic of the interfaces, and `shaping` finds the limits of qdiscs.
 //! - `process_tree` sums the resources of this process's descendants.
+//! - `thread_log` samples the threads of those processes, and finds the busiest one in a window.
 //! - [`resource_series`] is pure: rows of numbers, their file, and the growth of each counter between two moments.
 //! - [`csv_table`] writes and reads such a file.
 //! - [`container`] reads the limits that a container sets.
@@ -23,6 +24,7 @@ mod proc_files;
 mod process_tree;
 pub mod resource_series;
 mod shaping;
+mod thread_log;
 mod thread_times;
 
 pub use container::Container;
@@ -30,4 +32,6 @@ pub use kernel_counters::{Sampler, file_system, machine, memory_bytes, threads_c
 #[doc(hidden)]
 pub use process_tree::Descendants;
 pub use resource_series::{Series, Usage};
+#[doc(hidden)]
+pub use thread_log::{ThreadLog, ThreadSampler, ThreadUse};
 pub use thread_times::ThreadTimes;

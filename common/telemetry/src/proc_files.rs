@@ -33,6 +33,10 @@ pub(crate) struct ProcessStat<'a> {
     pub cpu_ticks: u64,
     /// The CPU time of the children whose end it has waited for.
     pub reaped_ticks: u64,
+    /// The part of `cpu_ticks` in the kernel.
+    pub system_ticks: u64,
+    /// The part of `reaped_ticks` in the kernel.
+    pub reaped_system_ticks: u64,
     pub resident_pages: u64,
 }
 
@@ -113,6 +117,8 @@ pub(crate) fn process_stat(text: &str) -> Option<ProcessStat<'_>> {
         parent: column(1)? as i32,
         threads: column(THREADS)?,
         reaped_ticks: column(USER_TICKS + 2)? + column(USER_TICKS + 3)?,
+        system_ticks: column(USER_TICKS + 1)?,
+        reaped_system_ticks: column(USER_TICKS + 3)?,
         resident_pages: column(RESIDENT_PAGES)?,
     })
 }
@@ -216,6 +222,8 @@ mod tests {
             threads: 1,
             cpu_ticks: 50,
             reaped_ticks: 0,
+            system_ticks: 30,
+            reaped_system_ticks: 0,
             resident_pages: 384,
         };
         assert_eq!(process_stat(text), Some(expected));

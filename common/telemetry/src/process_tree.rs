@@ -16,6 +16,8 @@ pub struct Descendants {
     pub running: usize,
     /// Includes the descendants that have ended.
     pub cpu_secs: f64,
+    /// The part of `cpu_secs` in the kernel.
+    pub system_secs: f64,
     /// A page counts once for each process that maps it.
     pub resident_bytes: u64,
 }
@@ -45,12 +47,14 @@ impl Descendants {
             .collect();
         let own = others.iter().find(|(id, _)| *id == root);
         let mut ticks = own.map_or(0, |(_, stat)| stat.reaped_ticks);
+        let mut system_ticks = own.map_or(0, |(_, stat)| stat.reaped_system_ticks);
         let mut found = Self::default();
         let mut parents = vec![root];
         while let Some(parent) = parents.pop() {
             for (id, stat) in others.extract_if(.., |(_, stat)| stat.parent == parent) {
                 parents.push(id);
                 ticks += stat.cpu_ticks + stat.reaped_ticks;
+                system_ticks += stat.system_ticks + stat.reaped_system_ticks;
                 found.resident_bytes += resident_bytes(&stat);
                 found.running += usize::from(!matches!(stat.state, "T" | "t" | "Z"));
                 // A process whose first thread has ended looks like a zombie.
@@ -60,6 +64,7 @@ impl Descendants {
             }
         }
         found.cpu_secs = secs(ticks);
+        found.system_secs = secs(system_ticks);
         found
     }
 }
@@ -72,7 +77,7 @@ mod tests {
     fn grandchildren_and_ended_children_count_but_neither_the_root_nor_strangers() {
         let stat = |(id, state, parent, ticks, reaped): (i32, &str, i32, u64, u64)| {
             let text = format!(
-                "{id} (a) {state} {parent} 0 0 0 0 0 0 0 0 0 {ticks} 0 {reaped} 0 0 0 1 0 0 0 1"
+                "{id} (a) {state} {parent} 0 0 0 0 0 0 0 0 0 {ticks} {ticks} {reaped} {reaped} 0 0 1 0 0 0 1"
             );
             (id, text)
         };
@@ -86,6 +91,6 @@ mod tests {
         let found = Descendants::of(5, &stats.map(stat));
         assert_eq!(found.ids, [6, 4]);
         assert_eq!(found.running, 1);
-        assert_eq!(found.cpu_secs, secs(31));
+        assert_eq!((found.cpu_secs, found.system_secs), (secs(62), secs(31)));
     }
 }

@@ -1,7 +1,7 @@
 //! `resources-*.csv`: one row of numbers a second, and the growth of each counter between two moments.
 //!
 //! ```text
-//! unix_time,user_secs,system_secs,softirq_secs,steal_secs,memory_used_bytes,...,core_0_user_secs,...,link_sent_bytes
+//! unix_time,user_secs,system_secs,softirq_secs,steal_secs,memory_used_bytes,...,core_0_user_secs,...,process_system_secs
 //! ```
 //!
 //! The two memory columns show the present value. Every other column is a running count, so a missing or an additional row
@@ -37,6 +37,9 @@ const CORE_COLUMNS: [&str; 4] = ["user_secs", "system_secs", "softirq_secs", "st
 
 /// The columns after those of each core. Older files lack them.
 pub(crate) const LINK_COLUMNS: [&str; 2] = ["link_received_bytes", "link_sent_bytes"];
+
+/// The last column: the part of `process_cpu_secs` in the kernel. Older files lack it.
+pub(crate) const PROCESS_SYSTEM_COLUMN: &str = "process_system_secs";
 
 /// The columns for this number of cores.
 pub(crate) fn core_columns(cores: usize) -> impl Iterator<Item = String> {
@@ -158,7 +161,10 @@ impl Series {
             return Err("its columns differ from those before the restart".to_owned());
         }
         for (place, column) in self.columns.iter().enumerate() {
-            if matches!(column.as_str(), "process_cpu_secs" | "link_busy_secs") {
+            if matches!(
+                column.as_str(),
+                "process_cpu_secs" | PROCESS_SYSTEM_COLUMN | "link_busy_secs"
+            ) {
                 let before = self.rows.last().map_or(0.0, |row| row[place]);
                 restarted
                     .rows
@@ -237,9 +243,31 @@ impl Series {
     /// As [`usage`](Self::usage), for the part of the time that the rows cover. `None` if that is less than a second.
     #[must_use]
     pub fn usage_within(&self, from: f64, to: f64) -> Option<Usage> {
-        let (first, last) = (self.rows.first()?, self.rows.last()?);
-        let (from, to) = (from.max(first[0]), to.min(last[0]));
-        (to - from >= 1.0).then(|| self.usage(from, to)).flatten()
+        let (from, to) = self.covered(from, to)?;
+        self.usage(from, to)
+    }
+
+    /// The cores that the program used in user mode and in the kernel, on average over the time of
+    /// [`usage_within`](Self::usage_within). `None` also for the file of an older program.
+    #[must_use]
+    pub fn user_and_system_cores(&self, from: f64, to: f64) -> Option<[f64; 2]> {
+        let (from, to) = self.covered(from, to)?;
+        let before = self.at(from)?;
+        let after = self.at(to)?;
+        let cores = |name: &str| {
+            let place = self.columns.iter().position(|column| column == name)?;
+            Some((after[place] - before[place]) / (to - from))
+        };
+        let system_cores = cores(PROCESS_SYSTEM_COLUMN)?;
+        let user_cores = cores("process_cpu_secs")? - system_cores;
+        Some([user_cores.max(0.0), system_cores])
+    }
+
+    /// The part of a time that the rows cover, if it is at least a second.
+    fn covered(&self, from: f64, to: f64) -> Option<(f64, f64)> {
+        let from = from.max(self.rows.first()?[0]);
+        let to = to.min(self.rows.last()?[0]);
+        (to - from >= 1.0).then_some((from, to))
     }
 
     /// The resources used between two moments, by linear interpolation between the rows. The memory is that of the last row up to
@@ -394,6 +422,24 @@ mod tests {
             let all = whole.usage(10.0, restart_time + 2.0).unwrap();
             assert_eq!((all.process_memory_bytes, all.process_cpu_secs), (2e6, 4.0));
         }
+    }
+
+    #[test]
+    fn user_and_system_time_continue_after_a_restart() {
+        let mut whole = series();
+        assert_eq!(whole.user_and_system_cores(10.0, 12.0), None);
+        whole.columns.push(PROCESS_SYSTEM_COLUMN.into());
+        for row in &mut whole.rows {
+            row.push(0.25 * (row[0] - 10.0));
+        }
+        assert_eq!(whole.user_and_system_cores(9.0, 12.0), Some([0.75, 0.25]));
+        let mut restarted = whole.clone();
+        restarted.shift(6.0);
+        whole.continue_with(restarted).unwrap();
+        assert_eq!(
+            whole.user_and_system_cores(10.0, 18.0),
+            Some([0.375, 0.125])
+        );
     }
 
     #[test]

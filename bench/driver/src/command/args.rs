@@ -90,7 +90,8 @@ pub(crate) struct RunStoreArgs {
     /// The time limit for its first answer
     #[arg(long, value_name = "SECONDS")]
     pub(crate) ready_secs: u32,
-    /// Gets the resources of the machine and of the store's processes, each second
+    /// Gets the resources of the machine and of the store's processes, each second. If its name has `resources-`, the same
+    /// name with `threads-` gets the CPU time of the store's threads
     #[arg(long, value_name = "FILE")]
     pub(crate) resources_file: PathBuf,
     /// Removed at the input's end, because the launcher may be gone then

@@ -9,25 +9,24 @@
 mod listeners;
 mod processes;
 mod readiness;
+mod resource_files;
 
 use std::cell::RefCell;
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use batchkv_targets::StoreAddress;
-use batchkv_telemetry::{Descendants, Sampler, Series, csv_table};
 use nix::sys::signal::Signal;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::processes::StoreProcesses;
+use self::resource_files::ResourceFiles;
 use crate::command::args::RunStoreArgs;
-use crate::observation::sampling::sampler_for;
 use crate::run::end_signals::EndSignals;
 use crate::terminal::say;
 
@@ -57,9 +56,7 @@ async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
         args.scratch.display()
     );
     let mut signals = EndSignals::new().context("cannot wait for signals")?;
-    let path = &args.resources_file;
-    let resources = ResourcesFile::create(path, &args.target);
-    let mut resources = resources.with_context(|| format!("cannot write {}", path.display()))?;
+    let mut resources = ResourceFiles::create(&args.resources_file, &args.target)?;
     let mut input = input_lines()?;
     // The store inherits the limit.
     batchkv_cli::open_file_limit::raise_limit();
@@ -95,7 +92,7 @@ fn is_launchers_directory(directory: &Path) -> bool {
 async fn watch(
     args: &RunStoreArgs,
     store: &mut StoreProcesses,
-    resources: &mut ResourcesFile,
+    resources: &mut ResourceFiles,
     signals: &mut EndSignals,
     input: &mut UnboundedReceiver<String>,
 ) -> anyhow::Result<ExitCode> {
@@ -170,34 +167,4 @@ fn input_lines() -> io::Result<UnboundedReceiver<String>> {
     };
     thread::Builder::new().spawn(read)?;
     Ok(lines)
-}
-
-/// The same file as batchkv-server's.
-struct ResourcesFile {
-    file: File,
-    sampler: Sampler,
-    cpu_secs: f64,
-}
-
-impl ResourcesFile {
-    fn create(path: &Path, address: &StoreAddress) -> io::Result<Self> {
-        let mut file = File::create(path)?;
-        file.write_all(csv_table::line(Sampler::columns()?).as_bytes())?;
-        Ok(Self {
-            file,
-            sampler: sampler_for(&[address.to_string()]),
-            cpu_secs: 0.0,
-        })
-    }
-
-    fn sample(&mut self) -> anyhow::Result<()> {
-        let store = Descendants::now()?;
-        // The time of a process that ends during the reading can be missed.
-        self.cpu_secs = self.cpu_secs.max(store.cpu_secs);
-        let row = self
-            .sampler
-            .sample_for(store.resident_bytes, self.cpu_secs)?;
-        let written = self.file.write_all(Series::line(&row).as_bytes());
-        written.context("cannot write the store's resources")
-    }
 }

@@ -6,12 +6,18 @@ use serde::Serialize;
 
 use crate::files::busiest_threads::BusiestThread;
 use crate::files::nodes::{NodeUsage, Role};
+use crate::files::server_cpu::ServerCpu;
 use crate::verdict::LINK_FULL;
 
 /// A thread or a machine that is busy for a larger part of the time cannot do much more.
-const CPU_FULL: f64 = 0.85;
+pub(super) const CPU_FULL: f64 = 0.85;
 /// A machine is not its program's own if others use a larger part of its cores, like a store that does not report its machine.
 const OTHERS_MAX: f64 = 0.2;
+/// Threads that take turns under a lock use one core, and a little more while some of them are in system calls.
+const LOCKED_CORES_MAX: f64 = 1.3;
+/// A thread that is busier does most of the work alone.
+const LOCKED_THREAD_MAX: f64 = 0.7;
+const NOTHING_FULL: &str = "neither a full link nor a full CPU";
 
 /// The key `bottleneck` of `summary.json`.
 #[derive(Debug, Serialize)]
@@ -53,8 +59,9 @@ pub(super) struct ResourceUse<'a> {
     pub(super) nodes: &'a [NodeUsage],
     pub(super) busiest_server_thread: Option<f64>,
     pub(super) busiest_worker: Option<f64>,
-    /// Of all programs that name their threads. Other stores and older programs do not.
+    /// Of all programs that name their threads. A store that was running already does not.
     pub(super) busiest_named_thread: Option<BusiestThread>,
+    pub(super) server_cpu: &'a [ServerCpu],
 }
 
 impl Bottleneck {
@@ -65,6 +72,14 @@ impl Bottleneck {
             text,
             client_limits: ClientLimits::No,
         }
+    }
+
+    /// More operations in flight would only lengthen the queues of too few connections.
+    pub(super) fn with_connections_as_cure(mut self) -> Self {
+        if self.text.starts_with(NOTHING_FULL) {
+            self.text = format!("{NOTHING_FULL}; more connections may raise the rate");
+        }
+        self
     }
 }
 
@@ -87,7 +102,7 @@ impl ResourceUse<'_> {
         let has_full_worker = self.busiest_worker.is_some_and(|used| used > CPU_FULL);
         match kind {
             Resource::MachineCpu | Resource::ClientCpu if has_full_worker => {
-                if self.server_thread_max() > CPU_FULL {
+                if self.server_thread_max() > CPU_FULL || self.server_on_one_core().is_some() {
                     ClientLimits::Maybe
                 } else {
                     ClientLimits::Yes
@@ -119,7 +134,7 @@ impl ResourceUse<'_> {
         (used > LINK_FULL).then(|| Bottleneck::new(Resource::Link, text))
     }
 
-    fn full_machine(&self) -> Option<Bottleneck> {
+    pub(super) fn full_machine(&self) -> Option<Bottleneck> {
         let (node, used) = self.busiest_node(|NodeUsage { usage, .. }| {
             (usage.busy_cores() + usage.steal_cores) / usage.cores.max(1) as f64
         })?;
@@ -161,13 +176,31 @@ impl ResourceUse<'_> {
         (used > CPU_FULL).then(|| Bottleneck::new(kind, text))
     }
 
+    /// The number of a server with a process that uses about one core, spread over several threads.
+    pub(super) fn server_on_one_core(&self) -> Option<usize> {
+        if self.server_thread_max() > LOCKED_THREAD_MAX {
+            return None;
+        }
+        let is_one_core = |cores: f64| CPU_FULL < cores && cores < LOCKED_CORES_MAX;
+        let mut servers = self.server_cpu.iter();
+        let found = servers.find(|it| it.busiest_process_cores.is_some_and(is_one_core));
+        found.map(|it| it.server)
+    }
+
     fn unknown(&self) -> Bottleneck {
         let has_servers = self.nodes.iter().any(|node| node.role == Role::Server);
         let is_observed = !self.nodes.is_empty() && (has_servers || self.shares_machines);
-        let text = if is_observed {
-            "neither a full link nor a full CPU; more operations in flight may raise the rate"
+        let text = if let Some(server) = self.server_on_one_core() {
+            format!(
+                "perhaps a lock, such as an interpreter's: no thread of server {server} is full, but together they use about one \
+                 core"
+            )
+        } else if self.server_thread_max() > CPU_FULL {
+            "an unknown resource: the store's threads were not observed".into()
+        } else if is_observed {
+            format!("{NOTHING_FULL}; more operations in flight may raise the rate")
         } else {
-            "an unknown resource: not all machines were observed"
+            "an unknown resource: not all machines were observed".into()
         };
         Bottleneck::new(Resource::Unknown, text)
     }
@@ -228,11 +261,16 @@ mod tests {
                 Resource::ClientCpu,
                 "a client",
             ),
-            (node(Role::Server, 4.0, 0.5), Resource::Unknown, "neither"),
+            (node(Role::Server, 0.5, 0.5), Resource::Unknown, "neither"),
+            (
+                node(Role::Server, 4.0, 0.5),
+                Resource::Unknown,
+                "threads were not observed",
+            ),
             (
                 node(Role::Client, 4.0, 0.5),
                 Resource::Unknown,
-                "not all machines",
+                "threads were not observed",
             ),
         ] {
             let nodes = &[node(Role::Client, 1.0, 0.1), busy];
@@ -270,6 +308,16 @@ mod tests {
             };
             assert_eq!(used.bottleneck().client_limits, expected, "{used:?}");
         }
+    }
+
+    #[test]
+    fn idle_threads_of_an_unobserved_machine_do_not_show_the_limit() {
+        let used = ResourceUse {
+            nodes: &[node(Role::Client, 1.0, 0.1)],
+            busiest_server_thread: Some(0.3),
+            ..ResourceUse::default()
+        };
+        assert!(used.bottleneck().text.contains("not all machines"));
     }
 
     #[test]

@@ -210,8 +210,11 @@ fn nodes(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
         );
         lines.add("node", text);
     }
-    let [clients, servers] = [summary.busiest_worker, summary.busiest_server_thread()]
-        .map(|part| part.map_or("unknown".into(), |part| format!("{:.0} %", 100.0 * part)));
+    let [clients, servers] = [
+        summary.busiest_worker,
+        summary.busiest_server_thread(extension),
+    ]
+    .map(|part| part.map_or("unknown".into(), |part| format!("{:.0} %", 100.0 * part)));
     let text = format!(
         "busy for {clients} of the measured window on the clients, {servers} on the servers"
     );
@@ -221,6 +224,9 @@ fn nodes(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
             "",
             format!("{}, {}", thread.in_words(), percent(thread.busy)),
         );
+    }
+    for server in &extension.server_cpu {
+        lines.add("server CPU", server.in_words());
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::busiest_threads::{BusiestThread, one_per_program};
+use super::server_cpu::ServerCpu;
 use crate::measurement::latency::{Latencies, LatencyMicros};
 
 /// See the module. Files of older programs lack some of the fields.
@@ -20,6 +21,9 @@ pub struct SummaryExtension {
     /// The total latency of each kind of operation, by its name in a mix.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub latency_by_kind_us: BTreeMap<String, KindLatency>,
+    /// Only a merged summary has it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) server_cpu: Vec<ServerCpu>,
     /// Those of [`LAUNCHER_KEYS`] that an earlier summary of the same run had.
     #[serde(flatten, skip_deserializing)]
     pub(super) launcher_keys: Map<String, Value>,
@@ -59,6 +63,7 @@ impl SummaryExtension {
         Self {
             busiest_threads: one_per_program(threads),
             latency_by_kind_us: Kind::ALL.into_iter().filter_map(of_kind).collect(),
+            server_cpu: Vec::new(),
             launcher_keys: Map::new(),
         }
     }

@@ -124,8 +124,7 @@ pub(super) fn read_nodes(
 /// A server's samples, with those of its restarts.
 fn read_samples(dir: &Path, name: &str) -> Result<Samples, ReadError> {
     let mut samples = parse(dir, name, Samples::from_csv)?;
-    let restarts = (1..).map(|count| format!("again-{count}-{name}"));
-    for name in restarts.take_while(|name| dir.join(name).exists()) {
+    for name in restart_files(dir, name) {
         parse(dir, &name, |text| {
             // A server that ends before it is ready has written nothing.
             if text.is_empty() {
@@ -135,6 +134,12 @@ fn read_samples(dir: &Path, name: &str) -> Result<Samples, ReadError> {
         })?;
     }
     Ok(samples)
+}
+
+/// The names of the files that continue a server's file after its restarts.
+pub(super) fn restart_files(dir: &Path, name: &str) -> impl Iterator<Item = String> {
+    let names = (1..).map(move |count| format!("again-{count}-{name}"));
+    names.take_while(|name| dir.join(name).exists())
 }
 
 pub(super) fn read_clients(
@@ -166,7 +171,7 @@ pub(super) fn read_servers(
     Ok(servers)
 }
 
-fn unreadable(name: &str, error: &ReadError) -> String {
+pub(super) fn unreadable(name: &str, error: &ReadError) -> String {
     format!("The results of {name} are needed, but {error}; look at its log.")
 }
 

@@ -11,6 +11,7 @@ use std::path::Path;
 use batchkv_workload::{KeyBuf, KeyStyle};
 
 use crate::files::Results;
+use crate::files::busiest_threads::BusiestThread;
 use crate::files::cluster::ClusterFigures;
 use crate::files::counted_window::{excuse_short_window, is_counted, whole_seconds};
 use crate::files::deployment::{Deployment, has_only_clients};
@@ -21,9 +22,9 @@ use crate::files::gather::{
 };
 use crate::files::machines::machines;
 use crate::files::series::{Row, Series};
-use crate::files::store_name;
 use crate::files::summary::{ServerFigures, Summary};
 use crate::files::sums::{merge_latency, merge_series, merge_summaries};
+use crate::files::{gather_cpu, store_name};
 use crate::history::audit::{Audit, CheckedClient};
 use crate::history::linearizability::{ClientHistory, Linearizability};
 use crate::measurement::counts::Account;
@@ -65,10 +66,6 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     let series = merge_series(&clients, secs);
     let latency = merge_latency(&clients, secs);
     let latencies = latency.total();
-    let threads = clients.iter().flat_map(|it| &it.extension.busiest_threads);
-    let mut extension = SummaryExtension::new(threads.cloned().collect(), &latencies);
-    // The first merge finds no summary.
-    extension.launcher_keys = parse(dir, SUMMARY_FILE, launcher_keys).unwrap_or_default();
     let mut summary = merge_summaries(&clients, &series, &latencies);
     let nodes = read_nodes(dir, &clients, &summary, &mut faults)?;
     let start = latency.start_unix_time;
@@ -77,12 +74,21 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
             .nodes
             .extend(node.part_within(start, summary.measured_secs, *ops));
     }
+    let series_of_nodes = nodes.iter().map(|(node, _)| node);
+    let (server_cpu, store_threads) =
+        gather_cpu::read(dir, &summary, series_of_nodes, start, &mut faults);
+    let mut extension = merge_extensions(dir, &clients, &store_threads, &latencies);
+    extension.server_cpu = server_cpu;
     summary.linearizability = linearizability(&clients);
     summary.audit = audit(&clients, latency.start_nanos());
     summary.events = events(dir);
     summary.deployment = parse(dir, DEPLOYMENT_FILE, Deployment::from_json).ok();
     count_incoming_links(&mut summary);
     let mut judgement = of_the_clients(&clients);
+    if store_threads.len() >= summary.per_server.len() {
+        let busy: Vec<f64> = store_threads.iter().map(|it| it.busy).collect();
+        judgement.judge_clients_limit(summary.busiest_worker, &busy);
+    }
     if !parse(dir, DEPLOYMENT_FILE, has_only_clients).unwrap_or(false) {
         faults.extend(missing_servers(&summary, &servers));
     }
@@ -112,6 +118,20 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
         nodes: nodes.into_iter().map(|(node, _)| node).collect(),
     };
     Ok((results, extension))
+}
+
+fn merge_extensions(
+    dir: &Path,
+    clients: &[Client],
+    store_threads: &[BusiestThread],
+    latencies: &Latencies,
+) -> SummaryExtension {
+    let threads = clients.iter().flat_map(|it| &it.extension.busiest_threads);
+    let threads = threads.chain(store_threads).cloned().collect();
+    let mut extension = SummaryExtension::new(threads, latencies);
+    // The first merge finds no summary.
+    extension.launcher_keys = parse(dir, SUMMARY_FILE, launcher_keys).unwrap_or_default();
+    extension
 }
 
 /// A node sees only the qdisc that limits its sent bytes. A testbed limits the received ones too.
@@ -495,3 +515,7 @@ pub mod tests;
 #[cfg(test)]
 #[path = "merge_partial_tests.rs"]
 mod partial_tests;
+
+#[cfg(test)]
+#[path = "merge_store_tests.rs"]
+mod store_tests;

@@ -8,7 +8,7 @@ use crate::files::extension::SummaryExtension;
 use crate::files::lines::Lines;
 use crate::files::nodes::Role;
 use crate::files::summary::Summary;
-use crate::files::{store_name, verdict_lines};
+use crate::files::{server_cpu, store_name, verdict_lines};
 use crate::measurement::latency::LatencyMicros;
 use crate::text::{grouped, millis_text};
 use crate::verdict::{CheckOutcome, Verdict, verdict_of};
@@ -42,6 +42,11 @@ fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     }
     bottleneck(summary, extension, lines);
     threads(summary, extension, lines);
+    if let Some(server) = server_cpu::busiest(&extension.server_cpu)
+        && summary.verdict != Verdict::Invalid
+    {
+        lines.add("server CPU", server.in_words());
+    }
     deployment(summary, lines);
     checks(summary, lines);
     let cluster = summary.cluster.iter();
@@ -72,8 +77,13 @@ fn differing_kinds(extension: &SummaryExtension, lines: &mut Lines) {
 
 /// The figures of an INVALID run do not show its limit.
 pub(super) fn bottleneck(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
-    if summary.verdict != Verdict::Invalid {
-        lines.add("limited by", summary.bottleneck(extension).text);
+    if summary.verdict == Verdict::Invalid {
+        return;
+    }
+    let (bottleneck, advice) = summary.limits(extension);
+    lines.add("limited by", bottleneck.text);
+    if let Some(advice) = advice {
+        lines.add("connections", advice.text);
     }
 }
 

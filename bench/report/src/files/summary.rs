@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::bottleneck::{Bottleneck, ResourceUse};
 use super::cluster::ClusterFigures;
+use super::connection_advice::{ConnectionAdvice, RunLoad};
 use super::deployment::{Deployment, Testbed};
 use super::extension::SummaryExtension;
-use super::nodes::NodeUsage;
+use super::nodes::{NodeUsage, Role};
 use crate::files::host::Host;
 use crate::files::server_report::ServerReport;
 use crate::history::audit::Audit;
@@ -245,41 +246,66 @@ impl Summary {
     }
 
     /// The part of the window, 0 to 1, in which the busiest thread of any server was busy.
-    pub(super) fn busiest_server_thread(&self) -> Option<f64> {
+    pub(super) fn busiest_server_thread(&self, extension: &SummaryExtension) -> Option<f64> {
         let reports = self.per_server.iter().filter_map(|server| server.told);
+        let named = extension.busiest_threads.iter();
         reports
             .filter_map(|report| report.busiest_thread)
+            .chain(named.filter(|it| it.role == Role::Server).map(|it| it.busy))
             .reduce(f64::max)
     }
 
-    /// The resource that limited the run.
-    pub(super) fn bottleneck(&self, extension: &SummaryExtension) -> Bottleneck {
+    /// The resource that limited the run, and whether more connections would help.
+    pub(super) fn limits(
+        &self,
+        extension: &SummaryExtension,
+    ) -> (Bottleneck, Option<ConnectionAdvice>) {
         let mut reports = self.per_server.iter().filter_map(|server| server.told);
         let has_missed_rate = self.findings.iter().any(|it| it.rule == "rate-missed");
         let used = ResourceUse {
             has_offered_rate: self.offered.is_some() && !has_missed_rate,
             shares_machines: reports.any(|report| report.on_client_machine == Some(true)),
             nodes: &self.nodes,
-            busiest_server_thread: self.busiest_server_thread(),
+            busiest_server_thread: self.busiest_server_thread(extension),
             busiest_worker: self.busiest_worker,
             busiest_named_thread: extension.busiest_threads.first().cloned(),
+            server_cpu: &extension.server_cpu,
         };
-        used.bottleneck()
+        let bottleneck = used.bottleneck();
+        let first_server = self.per_server.first().filter(|_| self.ops_per_sec > 0.0);
+        let advice = first_server.and_then(|server| {
+            let load = RunLoad {
+                flags: &self.flags,
+                settings: &server.settings,
+                clients: self.clients as usize,
+                servers: self.per_server.len(),
+                in_flight: self.in_progress_mean,
+            };
+            ConnectionAdvice::of(&load, &used, &bottleneck)
+        });
+        match advice.as_ref().and_then(|it| it.connections) {
+            Some(_) => (bottleneck.with_connections_as_cure(), advice),
+            None => (bottleneck, advice),
+        }
     }
 
-    /// The file's text: the fields, the key `bottleneck`, which follows from them, and the extension.
+    /// The file's text: the fields, the keys that follow from them, and the extension.
     pub(super) fn to_json_with(&self, extension: &SummaryExtension) -> String {
         #[derive(Serialize)]
         struct SummaryFile<'a> {
             #[serde(flatten)]
             summary: Summary,
             bottleneck: Bottleneck,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            connection_advice: Option<ConnectionAdvice>,
             #[serde(flatten)]
             extension: &'a SummaryExtension,
         }
+        let (bottleneck, connection_advice) = self.limits(extension);
         let mut file = SummaryFile {
             summary: self.clone(),
-            bottleneck: self.bottleneck(extension),
+            bottleneck,
+            connection_advice,
             extension,
         };
         // Released functions may have left the list among the flags.

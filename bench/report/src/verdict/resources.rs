@@ -1,7 +1,9 @@
 //! Checks of the bottleneck of a run: threads, machines, links, replicas.
 
 use super::facts::{Facts, Machine, RunFacts, ServerFacts};
-use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
+use super::judgement::{
+    CheckOutcome, Checked, CheckedRule, Judgement, checked, checked_if, not_asked, not_made,
+};
 use crate::text::counted;
 
 /// A worker thread that is busy for more than this part of the time is the bottleneck, not the servers.
@@ -31,8 +33,31 @@ pub(super) fn clients_limit(facts: &Facts) -> Checked {
             server.address
         ));
     }
-    let busiest = { facts.servers.iter() }.filter_map(|server| server.busiest_thread);
-    let busiest = busiest.fold(0.0, f64::max);
+    let servers = { facts.servers.iter() }.filter_map(|server| server.busiest_thread);
+    compare_threads(worker, &servers.collect::<Vec<_>>())
+}
+
+impl Judgement {
+    /// Applies `clients-limit` anew, with the busiest thread of each server. The clients cannot see those of another store.
+    pub(crate) fn judge_clients_limit(&mut self, busiest_worker: Option<f64>, servers: &[f64]) {
+        const RULE: &str = "clients-limit";
+        let Some(worker) = busiest_worker else {
+            return;
+        };
+        self.findings.retain(|it| it.rule != RULE);
+        self.checked.retain(|it| it.rule != RULE);
+        let (outcome, mut on) = compare_threads(worker, servers);
+        if outcome == CheckOutcome::Spoke {
+            self.find(RULE, std::mem::replace(&mut on, "see the verdict".into()));
+        }
+        let rule = RULE.to_owned();
+        self.checked.push(CheckedRule { rule, outcome, on });
+    }
+}
+
+/// The arguments are the use of the busiest worker, and of each server's busiest thread.
+fn compare_threads(worker: f64, servers: &[f64]) -> Checked {
+    let busiest = servers.iter().copied().fold(0.0, f64::max);
     let problem = (worker > WORKER_BUSY && busiest <= SERVER_BUSY).then(|| {
         format!(
             "The client is the bottleneck: its busiest worker thread was busy {:.0} % of the measured window, and no server's thread \
@@ -41,7 +66,7 @@ pub(super) fn clients_limit(facts: &Facts) -> Checked {
             100.0 * busiest
         )
     });
-    let servers = facts.servers.len();
+    let servers = servers.len();
     checked_if(
         servers > 0,
         format!("the client's workers and the threads of {servers} servers"),
