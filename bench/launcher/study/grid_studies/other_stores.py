@@ -8,10 +8,11 @@ from pathlib import Path
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.command_line.arguments import parse as parse_launcher_args
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import label_of
 from bench.launcher.deployments import kinds
 from bench.launcher.study.analysis.description import Mislabelled
 from bench.launcher.study.engine.outcome import COUNTED
-from bench.launcher.study.grid_studies.plan import Definition, all_axes
+from bench.launcher.study.grid_studies.plan import Definition, Run, all_axes, key
 from bench.launcher.study.grid_studies.study_dir import Row
 
 # The studies that measure a feature of batchkv, with that feature.
@@ -21,6 +22,10 @@ OWN_FEATURES = {
     "kubernetes": "pods",
 }
 THREADS_GRID = "server threads"
+# Of all clients to one server. A simple server fails at 1,024 open files.
+CONNECTIONS_MAX = 1000
+# Of a client with the default load, which then has as many tasks.
+DEFAULT_LOAD_CONNECTIONS = 64
 
 
 def fitted(study: Definition) -> Definition:
@@ -41,6 +46,22 @@ def fitted(study: Definition) -> Definition:
     if "server-threads" in all_axes(parts.values()):
         raise UsageError("the axis server-threads needs the placeholder {threads} in the store's command: add it, or vary server-args")
     return replace(study, parts=parts)
+
+
+def with_connection_per_task(study: Definition) -> Definition:
+    """Gives each task a connection of its own to a store from a description, unless the user's flags decide.
+
+    Such a store may execute a connection's commands in order. Tasks that share a connection would then add no load.
+    """
+    connections = {}
+    for part, point in study.points:
+        words = study.words(Run(0, part, point, 0))
+        config = parse_launcher_args(words)
+        label = label_of(words)
+        tasks = label.get("tasks", str(DEFAULT_LOAD_CONNECTIONS))
+        if config.store and config.store.directory and tasks.isdecimal() and "connections" not in label:
+            connections[key(part, point, 0)] = min(int(tasks), max(1, CONNECTIONS_MAX // (config.clients or 1)))
+    return replace(study, connections=connections)
 
 
 def check_builds(study: Definition, programs: Path, earlier: list[Row]) -> None:

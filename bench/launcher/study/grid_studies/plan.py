@@ -7,7 +7,7 @@ import random
 import re
 import shlex
 from collections.abc import Collection, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import count
 from math import prod
 from typing import Any
@@ -83,6 +83,8 @@ class Definition:
     left_out: frozenset[str] = frozenset()
     # Precede `client_args`. They follow from the kind, so study.json does not have them.
     load_args: str = ""
+    # The value of --connections, by the keys of some points with repetition 0. It follows from the kind and the stores.
+    connections: dict[str, int] = field(default_factory=dict)
 
     def check(self) -> None:
         """Raises a UsageError if the study has no axis, too many runs, or a flag that would replace an axis."""
@@ -140,6 +142,8 @@ class Definition:
     def flags_of(self, run: Run) -> dict[str, Value]:
         """The flags of a run, with the values of its point."""
         flags = self.flags | run.point | {"seed": run.seed}
+        if connections := self.connections.get(key(run.part, run.point, 0)):
+            flags["connections"] = connections
         if "split" in flags:
             flags["servers"], flags["clients"] = map(int, str(flags.pop("split")).split("+"))
         if self.default_placement != "load" and not PLACING & {*flags, *flag_names(self.launcher_args)}:
@@ -172,7 +176,8 @@ class Definition:
 
     def to_json(self) -> dict[str, Any]:
         parts = [{"name": name, "axes": axes_to_json(axes)} for name, axes in self.parts.items()]
-        return {name: value for name, value in vars(self).items() if name not in ("left_out", "load_args")} | {"parts": parts}
+        derived = ("left_out", "load_args", "connections")
+        return {name: value for name, value in vars(self).items() if name not in derived} | {"parts": parts}
 
 
 def axes_to_json(axes: Axes) -> list[dict[str, Any]]:

@@ -62,6 +62,7 @@ class Preset:
     forbids_losses: bool = False  # whether a failed operation or a lost write fails the study, whatever the verdict is
     has_busy_loops: bool = False
     is_standard_job: bool = False  # instead of the default load
+    has_connection_per_task: bool = False  # to a store from a description
 
 
 def definition(arguments: Arguments, room: Room, default_placement: str = Definition.default_placement) -> Definition:
@@ -91,6 +92,8 @@ def definition(arguments: Arguments, room: Room, default_placement: str = Defini
     found = other_stores.fitted(found)
     if preset.is_standard_job or _mixes_loads(found):
         found = replace(found, load_args=" ".join(default_load.STANDARD_BATCHES))
+    if preset.has_connection_per_task:
+        found = other_stores.with_connection_per_task(found)
     return fitted(found, room.nodes) if room.nodes else found
 
 
@@ -314,9 +317,12 @@ def large_cluster(quick: bool, room: Room) -> Grids:
 # Runs of clusters take seconds until their cluster is complete, and time for events and for the recovery from them.
 PRESETS = {
     "record": Preset("Steps to the course record", record, (3, 1), (30, 10), (5, 5), report_tables=course.record, quick_records=None),
-    "course": Preset("Figures of a course report", course_report, (3, 1), (10, 2), report_tables=course.course),
+    "course": Preset(
+        "Figures of a course report", course_report, (3, 1), (10, 2), report_tables=course.course,
+        has_connection_per_task=True,
+    ),
     "scaling": Preset("Scaling over batch size, tasks, servers, clients and server threads", scaling),
-    "load": Preset("Latency and failures under rising load", load),
+    "load": Preset("Latency and failures under rising load", load, has_connection_per_task=True),
     "skew": Preset("Shares of the servers under skew", skew),
     "replication": Preset("Latency and failures of a cluster with 1 and with 3 replicas", replication, (3, 1)),
     "faults": Preset(
