@@ -10,9 +10,13 @@ import (
 	"io"
 	"log"
 	"net"
+	"os"
+	"os/signal"
+	"runtime/pprof"
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 )
 
 const (
@@ -44,7 +48,11 @@ func (store *Store) Set(key string, value []byte) {
 
 func main() {
 	address := flag.String("listen", "127.0.0.1:6379", "the address and port to listen on")
+	profile := flag.String("cpuprofile", "", "the file that gets a CPU profile when the server is stopped")
 	flag.Parse()
+	if *profile != "" {
+		profileUntilStopped(*profile)
+	}
 	listener, err := net.Listen("tcp", *address)
 	if err != nil {
 		log.Fatal(err)
@@ -62,6 +70,27 @@ func main() {
 			}
 		}()
 	}
+}
+
+// profileUntilStopped records a CPU profile. SIGTERM or Ctrl-C completes the file, and ends the program.
+func profileUntilStopped(path string) {
+	file, err := os.Create(path)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := pprof.StartCPUProfile(file); err != nil {
+		log.Fatal(err)
+	}
+	stopped := make(chan os.Signal, 1)
+	signal.Notify(stopped, syscall.SIGTERM, os.Interrupt)
+	go func() {
+		<-stopped
+		pprof.StopCPUProfile()
+		if err := file.Close(); err != nil {
+			log.Fatal(err)
+		}
+		os.Exit(0)
+	}()
 }
 
 // serve answers a connection's commands in their order.

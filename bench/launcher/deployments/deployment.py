@@ -113,6 +113,12 @@ class Deployment(ABC):
         """The sites, with the files that the servers need during the block."""
         return nullcontext(sites)
 
+    def keeping_results(
+        self, programs: Path, shells: list[Shell], sites: list[Site], run_dir: Path
+    ) -> AbstractContextManager[list[Site]]:
+        """The sites, with directories for the servers' own result files. These are in `run_dir` after the block."""
+        return nullcontext(sites)
+
     def server(self, sites: list[Site], hosts: Sequence[str], index: int, restarts: int = 0) -> Program:
         """The command of one server. `sites` and `hosts` are those of all servers."""
         raise NotImplementedError

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from bench.launcher.command_line import flags
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.flag_words import flag_value, without_flags
+from bench.launcher.common.terminal import warn
 from bench.launcher.deployments import placement
 from bench.launcher.deployments.deployment import Deployment
 from bench.launcher.deployments.placement import Placement
@@ -22,10 +24,17 @@ from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.scripts import STORE_CHECK
 from bench.launcher.machines.shell import Shell
 from bench.launcher.machines.site import Site, endpoint
-from bench.launcher.other_stores import store_files
+from bench.launcher.other_stores import store_files, store_results
 from bench.launcher.other_stores.store_description import StoreDescription
 from bench.launcher.programs.names import CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.supervision.program import Program, again
+
+# The only placeholder that --server-args may have. Their other braces are plain text.
+RESULTS = "{results}"
+# A profile with a relative path, which is perf's default.
+_LOST_PROFILE = re.compile(r"\bperf record\b(?!.*(-o|--output)[ =]?['\"]?[/$])")
+# The loader prints this, and starts the program without the library.
+_NOT_PRELOADED = re.compile(r"object '(.*)' from LD_PRELOAD cannot be preloaded \((.*)\)")
 
 
 class DescribedStore(Deployment):
@@ -78,6 +87,15 @@ class DescribedStore(Deployment):
     def provided(self, programs: Path, shells: list[Shell], sites: list[Site]) -> AbstractContextManager[list[Site]]:
         return store_files.provided(self.store, programs, shells, sites)
 
+    def keeping_results(
+        self, programs: Path, shells: list[Shell], sites: list[Site], run_dir: Path
+    ) -> AbstractContextManager[list[Site]]:
+        if self.store.uses("results") or any(RESULTS in word for word in self.config.server_args):
+            return store_results.kept(store_files.paths(self.store, programs), shells, sites, run_dir)
+        if _LOST_PROFILE.search(" ".join(self.store.command)):
+            warn("the profile will be removed with the store's directory: to keep it, give perf -o {results}/perf.data")
+        return nullcontext(sites)
+
     def placeholders(self, sites: list[Site], hosts: Sequence[str], index: int) -> dict[str, object]:
         site = sites[index]
         peer_host = endpoint(site.address, site.peer_port or 0)
@@ -88,6 +106,9 @@ class DescribedStore(Deployment):
             "peer": site.peer_port,
             "peer_host": peer_host,
             "dir": f"{site.store_directory}/data",
+            "results": site.store_results,
+            "memory_mib": site.memory_mib,
+            "open_files": site.open_files,
             "threads": flag_value(self.config.server_args, "--threads") or site.threads,
             "index": site.node.index,
             "urls": f"m{site.node.index}=http://{peer_host}",
@@ -100,7 +121,7 @@ class DescribedStore(Deployment):
         """--server-args follow the store's command, except that --threads sets that placeholder."""
         site = sites[index]
         store = self.description_of(index)
-        given = self.config.server_args
+        given = [word.replace(RESULTS, site.store_results) for word in self.config.server_args]
         command = [*site.wrapper, site.binary, "run-store", *self.address_flags([hosts[index]])]
         command += ["--ready-secs", str(store.ready_secs), "--scratch", site.store_directory]
         command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv"]
@@ -132,6 +153,8 @@ class DescribedStore(Deployment):
         if servers.record.store:
             servers.record.store["first_server"] = shlex.join(servers.plan.servers[0].store_command)
         super().start(servers)
+        for node in servers.nodes:
+            _check_preloaded(node, servers.record.run_dir / f"kvsserver-{node.name}.log")
 
     def before_stop(self, servers: Servers, has_failures: bool) -> None:
         for node in filter(servers.supervisor.is_ready, servers.nodes) if has_failures else ():
@@ -140,3 +163,14 @@ class DescribedStore(Deployment):
 
     def advice(self, programs: Path, failure: str) -> Iterator[str]:
         return store_files.advice(self.store, programs, failure)
+
+
+def _check_preloaded(node: Node, log: Path) -> None:
+    """Raises a LaunchError if a server runs without a library of its LD_PRELOAD."""
+    # The supervisor reports a log that it could not write.
+    text = log.read_text(encoding="utf-8", errors="replace") if log.is_file() else ""
+    if found := _NOT_PRELOADED.search(text):
+        raise LaunchError(
+            f"{node.label} runs without {found[1]} of LD_PRELOAD ({found[2]}). Write ./NAME for a library beside the "
+            "description, or the whole path of one that is installed on the nodes"
+        )

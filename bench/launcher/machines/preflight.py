@@ -145,6 +145,16 @@ def cores(shell: Shell) -> int:
     return int(scripts.parse_output(shell.run(scripts.ask_programs([("nproc",)])))[0])
 
 
+def memory_mib(shell: Shell) -> int:
+    (line,) = scripts.parse_output(shell.run(scripts.ask_programs([("grep", "MemTotal", "/proc/meminfo")])))
+    return int(line.split()[1]) >> 10
+
+
+def open_files(shell: Shell) -> int:
+    """The hard limit of a process on a node."""
+    return int(scripts.parse_output(shell.run(scripts.ask_programs([("ulimit", "-Hn")])))[0])
+
+
 def check_server_port(shell: Shell, address: str, port: int) -> None:
     if free_port(shell, address, [port]) is None:
         raise LaunchError(

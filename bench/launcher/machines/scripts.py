@@ -173,6 +173,15 @@ def make_secrets(directory: str, receive: list[tuple[str, int]]) -> str:
     return _script(body)
 
 
+def make_directory(directory: str) -> str:
+    return _script(f"  mkdir -m 700 {shlex.quote(directory)}")
+
+
+def send_directory(directory: str) -> str:
+    """Sends the content of a directory as an archive, with the targets of links in their place."""
+    return _script(f"  cd {shlex.quote(directory)} && find . -mindepth 1 -maxdepth 1 -print0 | tar -chf - --null -T -")
+
+
 def remove_scratch(scratch: str) -> str:
     return _script(f"  rm -rf -- {shlex.quote(scratch)}")
 

@@ -7,6 +7,7 @@ import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TypeVar
 
 from bench.launcher.common.errors import SSH_FAILURE, LaunchError, ScriptFailed, SshFailed, UsageError, reason
@@ -132,6 +133,14 @@ def _ssh_flags(host: Host, ssh_options: tuple[str, ...]) -> list[str]:
     if host.ssh_port is not None:
         flags += ["-p", str(host.ssh_port)]
     return flags
+
+
+def unpack(archive: bytes, target: Path) -> None:
+    """Unpacks an archive of tar; raises LaunchError."""
+    command = ["tar", "-C", str(target), "-xf", "-"]
+    done = subprocess.run(command, input=archive, capture_output=True, check=False)
+    if done.returncode != 0:
+        raise LaunchError(done.stderr.decode(errors="replace").strip())
 
 
 def attempt_on_all(shells: list[Shell], action: Callable[[Shell], T], is_cleanup: bool = False) -> list[T | LaunchError]:

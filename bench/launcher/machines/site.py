@@ -21,6 +21,9 @@ class Site:
     boot_id: int = 0  # shared by the nodes of one kernel; 0: unknown
     store_directory: str = ""  # on that machine, with another store's `files` and `data`
     peer_port: int | None = None  # a second port for that store
+    store_results: str = ""  # on that machine, for that store's own result files
+    memory_mib: int | None = None  # that a known store may use there
+    open_files: int | None = None  # that a known store may have there
 
 
 def endpoint(address: str, port: int) -> str:
@@ -29,6 +32,9 @@ def endpoint(address: str, port: int) -> str:
 
 
 def thread_flags(site: Site, flags: Sequence[str]) -> list[str]:
-    """The flag for the site's threads, unless the program's flags set them. --connections also limits them."""
-    is_set = any(flag_value(flags, flag) is not None for flag in ("--threads", "--connections"))
-    return [] if is_set or site.threads is None else ["--threads", str(site.threads)]
+    """The flag for the site's threads, unless the program's flags set them. Few --connections also limit them."""
+    if site.threads is None or flag_value(flags, "--threads") is not None:
+        return []
+    connections = flag_value(flags, "--connections")
+    has_enough = connections is None or (connections.isdecimal() and int(connections) > site.threads)
+    return ["--threads", str(site.threads)] if has_enough else []

@@ -13,11 +13,17 @@ BATCHKV = "batchkv"
 DOWN_AFTER_MILLIS = 5000
 # redis.conf advises against more.
 IO_THREADS_MAX = 8
+# memcached warns of more threads, and kvrocks refuses them.
+THREADS_MAX = {"memcached": 64, "kvrocks": 256}
+# $0 and $1 are two names of a program.
+START_EITHER = 'program=$(command -v "$0" || echo "$1"); shift; exec "$program" "$@"'
 
 
 @dataclass(frozen=True)
 class Store:
-    """How a store is started, and how it differs from the others. Its flags have the placeholders of a description."""
+    """How a store is started, and how it differs from the others. Its flags have the placeholders of a description,
+    and {memory_mib} and {open_files} for the most that it may take of its node.
+    """
 
     program: str
     flags: str
@@ -36,6 +42,12 @@ class Store:
     has_sentinels: bool = False
     name: str = ""  # as --store takes it
     partitions: int | None = None  # of a native cluster, in place of the default
+    other_program: str = ""  # the program's name in another package
+
+    @property
+    def programs(self) -> tuple[str, ...]:
+        """One of these must be installed."""
+        return (self.program, self.other_program) if self.other_program else (self.program,)
 
     @property
     def is_batchkv(self) -> bool:
@@ -61,7 +73,8 @@ class Store:
         if "threads" not in placeholders([self.flags]):
             return []
         if "--io-threads" not in self.flags:
-            return list(dict.fromkeys([cores, max(1, cores // 2)]))
+            most = min(cores, THREADS_MAX.get(self.program, cores))
+            return list(dict.fromkeys([most, max(1, most // 2)]))
         counts = [cores // 2 if cores >= 4 else 1, 1, max(2, cores - 1)]
         return list(dict.fromkeys(min(count, IO_THREADS_MAX) for count in counts))
 
@@ -70,16 +83,18 @@ class Store:
         if self.is_native:
             return None
         program = f"./{self.program}" if self.is_batchkv else self.program
+        start = ("sh", "-c", START_EITHER, *self.programs) if self.other_program else (program,)
         replication = Replication(self.members, tuple(shlex.split(self.follower)), self.has_sentinels)
         return StoreDescription(
             name=self.name,
             protocol=self.client.removeprefix("--target ").partition(":")[0],
-            command=(program, *shlex.split(self.flags)),
+            command=(*start, *shlex.split(self.flags)),
             files=(self.program,) if self.is_batchkv else (),
             threads=1 if "--io-threads" in self.flags else None,
             options=self.options,
             has_files_in_memory=self.is_for_disks,
             replication=replication if self.members > 1 else None,
+            threads_max=THREADS_MAX.get(self.program),
         )
 
 
@@ -92,8 +107,12 @@ BATCHKV_RESP = "--listen {peer_host} --resp-listen {host} --threads {threads}"
 CLUSTER = " --cluster --bootstrap --replicas 3 --join {peers}"
 REDIS = "--bind {address} --port {port} --protected-mode no --dir {dir} --save '' --appendonly no --io-threads {threads}"
 KVROCKS = "--bind {address} --port {port} --dir {dir} --workers {threads}"
+# By default kvrocks keeps 16 GiB of old logs for its replicas, and here they would be in memory.
+NO_OLD_LOGS = " --rocksdb.wal_ttl_seconds 0 --rocksdb.wal_size_limit_mb 0"
+# A replica that is further behind needs a full copy. RocksDB looks for expired logs twice in this time.
+FEW_OLD_LOGS = " --rocksdb.wal_ttl_seconds 10"
 GARNET = "--bind {address} --port {port}"
-MEMCACHED = "-l {address} -p {port} -m 4096 -t {threads} -R 1000 -u nobody"
+MEMCACHED = "-l {address} -p {port} -m {memory_mib} -c {open_files} -t {threads} -R 1000 -u nobody"
 OWN_CLIENT = "the client speaks its own protocol without translation"
 REDIS_CLIENT = "--target redis://{hosts}"
 ONE_THREAD = "one thread executes all commands; a cluster with one process per core was not tried"
@@ -132,11 +151,17 @@ _UNNAMED = {
     ),
     "redis": Store("redis-server", REDIS, REDIS_CLIENT, "Redis", "writes no files", ONE_THREAD, joinings=REDIS_JOININGS),
     "valkey": Store("valkey-server", REDIS, REDIS_CLIENT, "Valkey", "writes no files", ONE_THREAD, joinings=REDIS_JOININGS),
-    "kvrocks": Store("kvrocks", KVROCKS, REDIS_CLIENT, "kvrocks", "the defaults", ROCKSDB, joinings=REDIS_JOININGS),
-    "garnet": Store("GarnetServer", GARNET, REDIS_CLIENT, "Garnet", "the defaults", joinings=REDIS_JOININGS),
+    "kvrocks": Store(
+        "kvrocks", KVROCKS + NO_OLD_LOGS, REDIS_CLIENT, "kvrocks", "keeps no old logs", ROCKSDB, joinings=REDIS_JOININGS
+    ),
+    "garnet": Store(
+        "GarnetServer", GARNET, REDIS_CLIENT, "Garnet", "the defaults", joinings=REDIS_JOININGS,
+        other_program="garnet-server",
+    ),
     "memcached": Store(
         "memcached", MEMCACHED, "--target memcached://{hosts}", "memcached",
-        "-R: by default it yields a pipeline after 20 commands; -m: room for all records", joinings=("multi",),
+        "-R: by default it yields a pipeline after 20 commands; -m and -c: most of the node's memory and open files",
+        joinings=("multi",),
     ),
     "etcd": Store("etcd", ETCD, "--target etcd://{hosts}", "etcd", ETCD_WHY, GATEWAY, ("txn-ops=8192",)),
     "batchkv-replicated": Store(
@@ -165,7 +190,8 @@ _UNNAMED = {
         for kind, options, guarantee in (("", ("wait=1",), CONFIRMED), ("-async", (), UNCONFIRMED))
     },
     "kvrocks-replicated": Store(
-        "kvrocks", KVROCKS, REDIS_CLIENT, "kvrocks", "two replicas; no WAIT, since it may hang under load",
+        "kvrocks", KVROCKS + FEW_OLD_LOGS, REDIS_CLIENT, "kvrocks",
+        "two replicas; no WAIT, since it may hang under load",
         f"{UNCONFIRMED}; {ROCKSDB}", joinings=REDIS_JOININGS, members=3, follower="--slaveof '{first_address} {first_port}'",
     ),
     "etcd-replicated": Store(

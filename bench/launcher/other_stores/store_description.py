@@ -8,9 +8,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path, PurePosixPath
@@ -18,15 +16,16 @@ from typing import Any
 
 from bench.launcher.common import config_file
 from bench.launcher.common.errors import UsageError
+from bench.launcher.other_stores import command_text
 
 PROTOCOLS = ("redis", "memcached", "etcd")
-KEYS = ("name", "protocol", "command", "files", "ready-secs")
-PLACEHOLDERS = ("address", "port", "host", "peer", "peer_host", "dir", "threads", "index")
+KEYS = ("name", "protocol", "command", "files", "options", "ready-secs")
+PLACEHOLDERS = ("address", "port", "host", "peer", "peer_host", "dir", "results", "threads", "index")
 READY_SECS_DEFAULT = 30
 READY_SECS_MAX = 3600
 # `{{word}}` stands for the text `{word}`, and `${word}` is a shell's.
 _PLACEHOLDER = re.compile(r"\{(\{\w+\})\}|(?<!\$)\{(\w+)\}")
-_SHELL_OPERATOR = re.compile(r"&&?|\|\|?|;|[\d&]?>.*|<")
+_OPTION = re.compile(r"\w[\w=-]*")
 
 
 @dataclass(frozen=True)
@@ -50,6 +49,7 @@ class StoreDescription:
     options: tuple[str, ...] = ()  # for the clients' --target-options
     has_files_in_memory: bool = False
     replication: Replication | None = None  # None: the servers are shards
+    threads_max: int | None = None  # of the default of {threads}
 
     def uses(self, *names: str) -> bool:
         return any(name in names for name in placeholders(self.command))
@@ -64,10 +64,9 @@ def read(path: Path) -> StoreDescription:
     table = config_file.load("--store", path)
     try:
         store = parse(table, path.absolute())
+        named = command_text.named_files(store.command, path.parent, table.get("files", []))
     except UsageError as error:
         raise UsageError(f"--store {path}: {error}") from None
-    relative = [word for word in store.command if not word.startswith("/") and ".." not in word]
-    named = [os.path.normpath(word) for word in relative if os.path.isfile(path.parent / word)]
     return replace(store, files=tuple(dict.fromkeys([*store.files, *named])))
 
 
@@ -84,11 +83,20 @@ def parse(table: dict[str, Any], path: Path) -> StoreDescription:
     if type(ready_secs) is not int or not 1 <= ready_secs <= READY_SECS_MAX:
         raise UsageError(f"ready-secs is {ready_secs!r}; allowed are whole seconds from 1 to {READY_SECS_MAX}")
     command = _command(table.get("command"))
-    return StoreDescription(name, table["protocol"], command, _files(table.get("files", []), command), path.parent, ready_secs)
+    files = _files(table.get("files", []), command)
+    options = _options(table.get("options", []))
+    return StoreDescription(name, table["protocol"], command, files, path.parent, ready_secs, options=options)
+
+
+def _options(listed: object) -> tuple[str, ...]:
+    """The client knows which options a protocol has, and refuses the others."""
+    if not isinstance(listed, list) or not all(isinstance(name, str) and _OPTION.fullmatch(name) for name in listed):
+        raise UsageError(f'options is {listed!r}; allowed is a list like ["serial", "text"]')
+    return tuple(dict.fromkeys(listed))
 
 
 def _command(value: object) -> tuple[str, ...]:
-    words = _split(value) if isinstance(value, str) else value
+    words = command_text.split(value) if isinstance(value, str) else value
     if not words or not isinstance(words, list) or not all(isinstance(word, str) for word in words):
         raise UsageError(f'command is {value or "missing"}; allowed are a text like "./server -listen {{host}}", and a list of texts')
     used = placeholders(words)
@@ -97,17 +105,7 @@ def _command(value: object) -> tuple[str, ...]:
         raise UsageError(f"{{{unknown[0]}}} is no placeholder; allowed are {allowed}. Double the braces for plain text")
     if not {"port", "host"} & set(used):
         raise UsageError("the command must tell the server where to listen: add {host}, or {address} and {port}")
-    return tuple(words)
-
-
-def _split(command: str) -> list[str]:
-    try:
-        words = shlex.split(command)
-    except ValueError as error:
-        raise UsageError(f"the command is not well quoted: {error}") from None
-    if operators := [word for word in words if _SHELL_OPERATOR.fullmatch(word)]:
-        raise UsageError(f"the command has {operators[0]}, but no shell reads it: write sh -c '...', or use a script")
-    return ["env", *words] if re.match(r"\s*\w+=", command) else words
+    return tuple(command_text.executable(words))
 
 
 def placeholders(words: Sequence[str]) -> list[str]:
@@ -118,10 +116,9 @@ def _files(listed: object, command: Sequence[str]) -> tuple[str, ...]:
     """A program with a relative path is one of the files."""
     if not isinstance(listed, list) or not all(isinstance(name, str) and name for name in listed):
         raise UsageError(f'files is {listed!r}; allowed is a list like ["server.py", "lib"]')
-    program = next((word for word in command if word != "env" and "=" not in word), "")
+    program = command_text.program(command)
     own = [program] if "/" in program and not program.startswith("/") else []
-    paths = [PurePosixPath(name) for name in (*own, *listed)]
-    for path in paths:
-        if path.is_absolute() or ".." in path.parts:
-            raise UsageError(f"{path} is outside the description's directory: move the description, or name a symbolic link to the file")
-    return tuple(dict.fromkeys(map(str, paths)))
+    names = [str(PurePosixPath(name)) for name in (*own, *listed)]
+    for name in names:
+        command_text.check_inside(name)
+    return tuple(dict.fromkeys(names))

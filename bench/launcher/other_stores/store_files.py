@@ -6,6 +6,7 @@ import hashlib
 import io
 import ipaddress
 import os
+import re
 import secrets
 import tarfile
 from collections.abc import Iterator
@@ -27,6 +28,17 @@ PEER_PORTS_TRIED = 3
 SKIPPED = (".git", "__pycache__")
 # So do these, beside the description. Further down, such a name may be a part of the store.
 RESULTS = ("logs", "studies")
+# The words of Python, Node, Ruby, Perl, Java, Go, the loader and shells for a file that they do not find.
+_MISSING_FILE = re.compile(
+    r"No module named|ImportError|Cannot find module|MODULE_NOT_FOUND|cannot load such file|Can't locate"
+    r"|ClassNotFound|NoClassDefFound|go\.mod file not found|is not in (GOROOT|std)|can't cd|: not found"
+    r"|^(?! *batchkv: ).*no such file",
+    re.IGNORECASE | re.MULTILINE,
+)
+# A store may use this part of its node's memory.
+MEMORY_SHARE = 0.75
+# memcached has a table with an entry for each, and containers may allow a billion.
+OPEN_FILES_MAX = 1 << 17
 
 
 def check_private(node: Node, address: str) -> None:
@@ -62,8 +74,8 @@ def _tree(top: Path, home: Path) -> Iterator[Path]:
 
 
 def digest(store: StoreDescription, programs: Path) -> str:
-    """Identifies the command and the content of the files."""
-    hashed = hashlib.sha256(repr(store.command).encode())
+    """Identifies the command, the options and the content of the files."""
+    hashed = hashlib.sha256((repr(store.command) + ",".join(store.options)).encode())
     for name, path in sorted(paths(store, programs).items()):
         if path.is_file():
             hashed.update(os.fsencode(name) + hashlib.sha256(path.read_bytes()).digest())
@@ -90,6 +102,12 @@ def advice(store: StoreDescription, programs: Path, failure: str) -> Iterator[st
     """Causes in the store's files that may explain this failure of a server."""
     if "no space left on device" in failure.lower():
         yield f"the store's directory is full. {_directory_cure(store)}"
+    if store.directory and _MISSING_FILE.search(failure):
+        copied = f"only {', '.join(store.files)}" if store.files else "no file"
+        yield (
+            f"the server runs in its own directory, which got {copied} from {store.directory}. If it needs more from "
+            'there, add that to the description, like files = ["lib", "util.py"]; install other packages on the nodes'
+        )
     for name in store.files:
         path = (store.directory or programs) / name
         if path.is_file() and _is_windows_script(path):
@@ -116,7 +134,12 @@ def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites
         with temp_directory.advising(_directory_cure(store)):
             shell.run(scripts.unpack_store(site.store_directory), archive, COPY_SECS)
         if store.uses("threads"):
-            site = replace(site, threads=store.threads or site.threads or preflight.cores(shell))
+            threads = store.threads or site.threads or preflight.cores(shell)
+            site = replace(site, threads=min(threads, store.threads_max or threads))
+        if store.uses("memory_mib"):
+            site = replace(site, memory_mib=int(MEMORY_SHARE * preflight.memory_mib(shell)))
+        if store.uses("open_files"):
+            site = replace(site, open_files=min(preflight.open_files(shell), OPEN_FILES_MAX))
         if store.replication or store.uses("peer", "peer_host"):
             site = replace(site, peer_port=preflight.free_port(shell, site.address, preflight.local_ports(PEER_PORTS_TRIED)))
             if site.peer_port is None:

@@ -21,6 +21,7 @@ from bench.launcher.common.errors import LaunchError, UsageError, reason
 from bench.launcher.common.terminal import note, run_shown
 from bench.launcher.machines import scripts
 from bench.launcher.machines.shell import COPY_SECS, Shell
+from bench.launcher.machines.shell import unpack as unpack
 from bench.launcher.result_files.run_record import write_whole
 
 # No run is started with less free space than this: its files need far less.
@@ -109,14 +110,6 @@ def _move_content(source: Path, target: Path) -> None:
             _move_content(path, target / path.name)
         else:
             os.replace(path, target / path.name)
-
-
-def unpack(archive: bytes, target: Path) -> None:
-    """Unpacks an archive of tar; raises LaunchError."""
-    command = ["tar", "-C", str(target), "-xf", "-"]
-    done = subprocess.run(command, input=archive, capture_output=True, check=False)
-    if done.returncode != 0:
-        raise LaunchError(done.stderr.decode(errors="replace").strip())
 
 
 def any_client(run_dir: Path) -> bool:

@@ -220,6 +220,8 @@ def prepared_session(
                 own.shape(config.testbed.link_bits_per_sec)
             sites = place(sites, own)
         sites = undone_at_the_end.enter_context(deployment.provided(programs.directory, shells, sites))
+        keeping = deployment.keeping_results(programs.directory, shells, sites, record.run_dir)
+        sites = undone_at_the_end.enter_context(keeping)
         if config.tls:
             provided = certificates.provided(programs.directory, shells, sites)
             sites = undone_at_the_end.enter_context(provided)

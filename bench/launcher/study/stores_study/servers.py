@@ -51,8 +51,8 @@ def installed(name: str, machines: Machines | None = None) -> bool:
     """Whether a store's program is on the machines of its members; by default on this one."""
     store = STORES[name]
     if machines is None:
-        return store.is_batchkv or shutil.which(store.program) is not None
-    return store.is_batchkv or all(machine.has(store.program) for machine in machines.members[: store.members])
+        return store.is_batchkv or any(map(shutil.which, store.programs))
+    return store.is_batchkv or all(machine.has(*store.programs) for machine in machines.members[: store.members])
 
 
 @contextmanager

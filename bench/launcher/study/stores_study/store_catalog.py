@@ -44,4 +44,8 @@ def of_file(path: str, description: StoreDescription) -> Store:
     """The user's own store."""
     program, *flags = description.command
     client = f"--target {description.protocol}://{{hosts}}"
-    return Store(program, shlex.join(flags), client, "", f"as in {path}", joinings=JOININGS[description.protocol], name=path)
+    joinings = JOININGS[description.protocol]
+    if set(joinings) & set(description.options):
+        joinings = ()
+    why = f"as in {path}"
+    return Store(program, shlex.join(flags), client, "", why, options=description.options, joinings=joinings, name=path)

@@ -19,17 +19,18 @@ from bench.launcher.other_stores import store_files
 class Machine:
     shell: Shell
 
-    def has(self, program: str) -> bool:
-        asked = scripts.ask_programs([("sh", "-c", 'command -v "$0" || true', program)])
-        return bool(scripts.parse_output(self.shell.run(asked))[0].strip())
+    def has(self, program: str, *other_names: str) -> bool:
+        asked = [("sh", "-c", 'command -v "$0" || true', name) for name in (program, *other_names)]
+        return any(path.strip() for path in scripts.parse_output(self.shell.run(scripts.ask_programs(asked))))
 
-    def require(self, program: str) -> None:
+    def require(self, program: str, *other_names: str) -> None:
         """Raises a UsageError if the program is missing. The error shows PATH, which may differ from a login's."""
-        if self.has(program):
+        if self.has(program, *other_names):
             return
         (path,) = scripts.parse_output(self.shell.run(scripts.ask_programs([("printenv", "PATH")])))
+        names = " or ".join((program, *other_names))
         raise UsageError(
-            f"{self.shell.node.label}: {program} is not in the PATH that commands get there ({path.strip()}): "
+            f"{self.shell.node.label}: {names} is not in the PATH that commands get there ({path.strip()}): "
             "install it, or link it into one of these directories"
         )
 

@@ -199,7 +199,7 @@ class Stores(Series):
         for each in self._named.values():
             for machine in self._machines.members[: each.members]:
                 if each.name in STORES and not each.is_batchkv:
-                    machine.require(each.program)
+                    machine.require(*each.programs)
         self._rows = self._chosen()
         self._is_bounded &= queries.takes(self.runner.own_programs() / CLIENT_BINARY, ("--in-flight", "1"))
         self._job = self._job_for(self._client_settings())

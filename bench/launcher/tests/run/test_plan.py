@@ -183,6 +183,8 @@ def test_nodes_get_the_released_commands(block: str) -> None:
         "boot_id": 7,
         "store_directory": "/store",
         "peer_port": 9,
+        "memory_mib": 4096,
+        "open_files": 20000,
     }
     sites = [Site(node, f"10.0.0.{node.machine}", "/out", node.role, **facts) for node in nodes]
     plan = make_plan(deployment, sites, [8 for node in nodes if node.role == "server"], 3)

@@ -1,0 +1,98 @@
+"""The command of a description, which no shell reads: its words, and the files that they name."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from pathlib import Path
+
+from bench.launcher.common.errors import UsageError
+
+_SHELL_OPERATOR = re.compile(r"&&?|\|\|?|;|[\d&]?>.*|<")
+_CONTINUED_LINE = re.compile(r"\\[ \t]*\r?\n")
+_HOME = re.compile(r"^([\w.-]+=)?~(?=/)")
+# The flag of a shell before its script, like -c or -ec.
+_SCRIPT_FLAG = re.compile(r"-[a-z]*c")
+_SHELLS = ("sh", "bash", "dash", "zsh")
+# These end a file's name within a word: `VAR=./a.so:./b.so`, `--flag=./file`, or a script.
+_SEPARATORS = re.compile(r"""[\s=:,;&|<>()'"`@]+""")
+_WORKING_DIRECTORY = re.compile(r"\$PWD/|\$\{PWD\}/|\$\(pwd\)/")
+# The directories in which a program looks for its code. It may take an installed version if one is missing.
+_SEARCH_PATH = re.compile(r"""(\b\w*PATH=|(?<!\S)(?:-cp|-classpath) )['"]?([^\s'";]+)""")
+
+
+def split(command: str) -> list[str]:
+    """The words of a command in one text. Raises a UsageError."""
+    try:
+        words = shlex.split(_CONTINUED_LINE.sub("", command))
+    except ValueError as error:
+        raise UsageError(f"the command is not well quoted: {error}") from None
+    if operators := [word for word in words if _SHELL_OPERATOR.fullmatch(word)]:
+        raise UsageError(f"the command has {operators[0]}, but no shell reads it: write sh -c '...', or use a script")
+    return words
+
+
+def executable(words: Sequence[str]) -> list[str]:
+    """The words with a shell's meaning of `VAR=value` and `~/`. Raises a UsageError for a variable in the program."""
+    if (name := program(words)).startswith("$"):
+        raise UsageError(f"the program is {name}, but no shell replaces the variable: write its path, or sh -c '...'")
+    own = _words_before_script(words)
+    expanded = [_HOME.sub(lambda found: (found[1] or "") + os.path.expanduser("~"), word) for word in words[:own]]
+    return [*(["env"] if re.match(r"\w+=", words[0]) else []), *expanded, *words[own:]]
+
+
+def _words_before_script(words: Sequence[str]) -> int:
+    """A shell on the node reads the script, and the words after it."""
+    for place, (word, following) in enumerate(pairwise(words)):
+        if os.path.basename(word) in _SHELLS and _SCRIPT_FLAG.fullmatch(following):
+            return place + 2
+    return len(words)
+
+
+def program(words: Sequence[str]) -> str:
+    return next((word for word in words if word != "env" and "=" not in word), "")
+
+
+def named_files(words: Sequence[str], directory: Path, listed: Sequence[str]) -> list[str]:
+    """The files in `directory` that the command names, and the directories of its search paths.
+
+    The user's `listed` files decide about a directory that they are in. Raises a UsageError for a file outside.
+    """
+    words = [_WORKING_DIRECTORY.sub("./", word) for word in words]
+    names = [name for word in words for name in _possible_names(word) if os.path.isfile(directory / name)]
+    for name in _searched(" ".join(words), directory):
+        if not any(Path(each).is_relative_to(name) for each in listed):
+            names.append(name)
+    relative = [os.path.normpath(name) for name in names if not os.path.isabs(name)]
+    for name in relative:
+        check_inside(name)
+    return list(dict.fromkeys(relative))
+
+
+def _possible_names(word: str) -> Iterator[str]:
+    quoted = re.findall(r"""(['"])(.*?)\1""", word)
+    for piece in (word, *(text for _, text in quoted)):
+        yield from (piece, piece.partition("=")[2], *_SEPARATORS.split(piece))
+        if re.match(r"-\w\.\.?/", piece):
+            yield piece[2:]
+
+
+def _searched(command: str, directory: Path) -> Iterator[str]:
+    """The description's own directory may be large, so it counts only for the libraries in it."""
+    for variable, value in _SEARCH_PATH.findall(command):
+        for name in map(os.path.normpath, filter(None, value.removesuffix("/*").split(":"))):
+            if name != "." and os.path.isdir(directory / name):
+                yield name
+            elif name == "." and variable == "LD_LIBRARY_PATH=":
+                yield from sorted(path.name for path in directory.glob("*.so*") if path.is_file())
+
+
+def check_inside(name: str) -> None:
+    """Raises a UsageError unless this path leads into the description's directory."""
+    if name.startswith(("/", "~/")) or ".." in Path(name).parts:
+        raise UsageError(
+            f"{name} is outside the description's directory: move the description, or name a symbolic link to the file"
+        )
