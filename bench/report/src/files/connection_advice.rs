@@ -155,14 +155,15 @@ fn obstacle(
         return Some("the client's CPU is full");
     }
     // Without pipelines, more connections also save CPU time: each wake-up finds more commands.
-    if used.full_machine().is_some() && !is_waiting && !load.is_serial {
+    let saves_cpu = load.is_serial && load.used_connections() < ADVISED_MIN;
+    if used.full_machine().is_some() && !is_waiting && !saves_cpu {
         return Some("a machine's CPU is full");
     }
     let has_full_thread = used.busiest_server_thread.is_some_and(|it| it > CPU_FULL);
     if has_full_thread && !has_core_each {
         return Some("a thread of the store is full");
     }
-    if used.server_on_one_core().is_some() && !has_core_each && !load.is_serial {
+    if used.server_on_one_core().is_some() && !has_core_each && !saves_cpu {
         return Some("the store's threads seem to share one core");
     }
     if load.in_flight < QUEUED_MIN * load.used_connections() as f64 {

@@ -281,6 +281,13 @@ fn more_connections_are_not_advised_where_something_else_is_the_limit() {
     ] {
         check_advice(run, "not-advised", None, words);
     }
+    let serial = StoreRun {
+        threads: &[0.5, 0.5],
+        flags: &[("target-options", "serial"), ("connections", "64")],
+        in_flight: 1e5,
+        ..WAITING
+    };
+    check_advice(serial, "not-advised", None, "share one core");
     let own = StoreRun {
         flags: &[("hosts", "kv:1")],
         ..WAITING
