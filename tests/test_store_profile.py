@@ -53,10 +53,11 @@ def test_a_store_is_not_measured_without_its_preloaded_library(real: Launcher, t
     assert real.processes() == []
 
 
-def test_the_options_of_a_description_reach_the_client(real: Launcher, tmp_path: Path) -> None:
+def test_the_options_of_a_description_and_the_users_reach_the_client(real: Launcher, tmp_path: Path) -> None:
     path = Path(described(tmp_path, SERVER))
     path.write_text(path.read_text() + 'options = ["multi"]\n')
-    assert summary_of(real, "--store", str(path), *SMALL)["flags"]["target-options"] == "multi"
+    summary = summary_of(real, "--store", str(path), *SMALL, "--target-options", "text")
+    assert sorted(summary["flags"]["target-options"].split(",")) == ["multi", "text"]
 
 
 @pytest.mark.deployments

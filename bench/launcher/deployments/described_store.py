@@ -60,7 +60,11 @@ class DescribedStore(Deployment):
         return SERVER_BINARY not in self.store.files
 
     def added_client_flags(self, given: list[str]) -> list[str]:
-        return ["--target-options", flags.target_options(self.store.options, given)] if self.store.options else []
+        """The client adds up repeated --target-options, so these are only the options that the user has not given."""
+        of_user = (flag_value(given, "--target-options") or "").split(",")
+        merged = flags.target_options(self.store.options, given).split(",")
+        missing = [option for option in merged if option not in of_user]
+        return ["--target-options", ",".join(missing)] if missing else []
 
     @property
     def checked_client_flags(self) -> tuple[str, ...]:

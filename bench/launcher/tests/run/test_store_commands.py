@@ -116,7 +116,8 @@ def test_the_options_of_a_description_join_the_users_and_belong_to_its_build(tmp
     plain = store_files.digest(store_description.read(written(tmp_path)), Path())
     path = written(tmp_path, options=["multi"])
     deployment = choose(parse(["--store", str(path)]))
-    assert deployment.added_client_flags(["--target-options", "wait=1"]) == ["--target-options", "multi,wait=1"]
+    assert deployment.added_client_flags(["--target-options", "wait=1"]) == ["--target-options", "multi"]
+    assert deployment.added_client_flags(["--target-options", "wait=1,multi"]) == []
     assert store_files.digest(deployment.store, Path()) != plain
     store = store_catalog.of_file(str(path), deployment.store)
     assert (store_catalog.Form().client_words(store), store.joinings) == (["--target-options", "multi"], ())
