@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use batchkv_protocol::control::FEATURE_STATUS;
 use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, PartitionMap, Status};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::access::{REOPEN_PAUSE, StoreAccess};
 use crate::pipe::DriverLink;
@@ -133,6 +133,7 @@ async fn relay<P: StoreProtocol>(
     loop {
         let has_named_servers = !relay.servers().is_empty();
         let answered = relay.answered();
+        let connected = Instant::now();
         let Err(fault) = relay_until_pause(target, &mut relay).await else {
             target.has_moved_keys.store(true, Ordering::Relaxed);
             continue;
@@ -153,7 +154,8 @@ async fn relay<P: StoreProtocol>(
         }
         relay.leave_unsettled(&fault);
         if !has_answered {
-            sleep(REOPEN_PAUSE).await;
+            // A store may close each connection at once.
+            sleep_until(connected + REOPEN_PAUSE).await;
         }
         if fails_over {
             relay.resume(access.reopen().await?);

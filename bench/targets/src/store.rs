@@ -22,7 +22,9 @@ pub(crate) type StoreSocket = SecureStream<TcpStream>;
 /// Most bytes of one read from a store.
 const READ_BYTES: usize = 64 << 10;
 /// A store may fail at random, or shed load. So an error in reply to a probe counts only after this many attempts.
-pub(crate) const PROBE_ATTEMPTS: usize = 8;
+pub(crate) const PROBE_ATTEMPTS: u32 = 12;
+/// Each failed attempt lengthens the pause before the next one by this time.
+pub(crate) const PROBE_PAUSE: Duration = Duration::from_millis(10);
 /// A message has at most this many characters of a store's error.
 const ERROR_CHARS_MAX: usize = 200;
 

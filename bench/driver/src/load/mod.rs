@@ -1,5 +1,6 @@
 //! The load: worker threads, their tasks, and what they count.
 
+mod batch_ramp;
 pub(crate) mod buffer;
 #[cfg(test)]
 mod calibration_tests;

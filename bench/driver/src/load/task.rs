@@ -14,6 +14,7 @@ use tokio::time::{sleep_until, timeout_at};
 
 use crate::clock;
 use crate::command::config::Config;
+use crate::load::batch_ramp::BatchRamp;
 use crate::load::buffer::{Buffer, FillOutcome, ask_all};
 use crate::load::connections::WorkerConnections;
 use crate::load::extent::Extent;
@@ -58,6 +59,8 @@ pub(crate) struct Task {
     wave: Option<WaveQueue<(usize, Request)>>,
     /// Steps that make a buffer full.
     full_steps: usize,
+    /// Present if `full_steps` follows another store's rate.
+    ramp: Option<BatchRamp>,
     /// Some operations are two steps.
     pairs: bool,
     /// Some answers are followed by puts.
@@ -100,6 +103,8 @@ impl Task {
             Source::Gets(..) => config.batch_size,
         };
         let is_run = matches!(source, Source::Run(_));
+        let has_ramp = config.has_targets() && !is_run && !matches!(source, Source::Mixed(_));
+        let ramp = has_ramp.then(|| BatchRamp::new(config, &worker, full_steps));
         let share = |operations| Rc::new(InflightBudget::share(operations, task, config.tasks));
         let budget = config.in_flight.filter(|_| is_run).map(share);
         let is_unlimited = budget.is_none() && matches!(extent, Extent::Unlimited);
@@ -132,6 +137,7 @@ impl Task {
             budget,
             wave: (is_run && config.has_waves).then(|| WaveQueue::new(clock::now())),
             full_steps,
+            ramp,
             pairs,
             puts_follow: is_run
                 && (config.cache || worker.spec.mix().share(Kind::CompareAndSet) > 0.0),
@@ -186,6 +192,9 @@ impl Task {
     /// Asks for operations that are due at `now` until a server's buffer is full.
     fn fill(&mut self, now: Instant) -> FillOutcome {
         let worker = Rc::clone(&self.worker);
+        if let Some(ramp) = &self.ramp {
+            self.full_steps = ramp.steps(worker.stats.borrow().ended, now);
+        }
         match &mut self.source {
             Source::Load(order) => {
                 let mut records = order.borrow_mut();

@@ -422,7 +422,13 @@ impl Worker {
         let Some(reason) = self.store_refusal(server) else {
             return false;
         };
-        if self.example(kind, record, || reason.clone()) {
+        let is_known = self
+            .stats
+            .borrow()
+            .examples
+            .iter()
+            .any(|(_, words)| words.ends_with(&reason));
+        if !is_known && self.example(kind, record, || reason.clone()) {
             self.send(Message::StoreError(reason));
         }
         true

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use batchkv_workload::Kind;
 
-use super::Run;
+use super::{Run, progress};
 use crate::client_barrier::barrier::{Barrier, BarrierPoint, READ_BACK_TIME};
 use crate::load::control::Command;
 
@@ -35,7 +35,7 @@ impl Run {
         if self.is_ending() {
             return;
         }
-        self.progress.begin("closing");
+        self.progress.begin(progress::CLOSING);
         self.closing_round(0, CLOSING_TIME).await;
         self.meet(BarrierPoint::CLOSED).await;
     }
@@ -52,7 +52,7 @@ impl Run {
         if !(overwrites && config.verify && config.levels.is_linearizable()) {
             return;
         }
-        self.progress.begin("closing");
+        self.progress.begin(progress::CLOSING);
         for round in 0..SHORT_CLOSING_ROUNDS {
             // Two rounds let each worker read after the writes of the others.
             let is_late = round >= 2 && self.progress.began().elapsed() > SHORT_CLOSING_TIME;

@@ -7,6 +7,7 @@ use batchkv_workload::{Kind, Presence};
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::interval_aggregator::IntervalAggregator;
+use super::progress::Progress;
 use super::{Run, memory_estimate};
 use crate::command::config::Config;
 use crate::command::load_size::{LoadOrigin, spaced_window, tasks_for_logging_servers};
@@ -33,6 +34,7 @@ impl Run {
         self.intervals = IntervalAggregator::of(&config);
         self.exposition().connections = 0;
         self.done = 0;
+        self.progress = Progress::new();
         self.outcome.roster = roster;
         self.config = config;
         Ok(())

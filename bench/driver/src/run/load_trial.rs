@@ -65,11 +65,10 @@ impl Run {
                 Decision::Reduce(batch_size) => {
                     self.reduce_batches(batch_size);
                     say(format_args!(
-                        "{}: batches of {} took {:.1} s, and the usual ones have {}",
+                        "{}: it needed {:.1} s for batches of {}",
                         self.config.load_text(),
-                        grouped(tried as u64),
                         took.as_secs_f64(),
-                        grouped(usual as u64),
+                        grouped(tried as u64),
                     ));
                     return Some(());
                 }

@@ -58,8 +58,6 @@ const TARGET_DRAIN_TIME: Duration = Duration::from_secs(25);
 /// The longest time for which a client waits after its window, although answers still arrive.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// The time for another store's answers when a run ends before its workload. It may need minutes for the queued records.
-const LOADING_DRAIN_TIME: Duration = Duration::from_secs(2);
 /// The terminal shows this many different errors of another store.
 const STORE_ERRORS_MAX: usize = 3;
 
@@ -335,13 +333,7 @@ impl Run {
             if self.is_ending() && !ending {
                 ending = true;
                 self.broadcast(Command::Stop);
-                let is_loading_store = self.progress.is_loading() && self.config.has_targets();
-                let time = if is_loading_store {
-                    LOADING_DRAIN_TIME
-                } else {
-                    drain_time
-                };
-                deadline = Some(Instant::now() + time);
+                deadline = Some(Instant::now() + drain_time);
             }
             if self.event(deadline).await {
                 if !ending {
@@ -350,11 +342,6 @@ impl Run {
                 continue;
             }
             if ending {
-                if self.config.has_targets() {
-                    // The relays would count their operations only after the store has answered them all.
-                    self.has_aborted = true;
-                    self.broadcast(Command::Abort);
-                }
                 break;
             }
             if deadline.is_some_and(|due| due.elapsed() > STOPPED_TIME) {

@@ -16,8 +16,9 @@ const LOADING_SECS_MAX: f64 = 60.0;
 /// A load that needs longer for its answers gets a hint.
 const DRAINING_SECS_MAX: f64 = 10.0;
 
-/// The steps for which the name decides about a hint.
 pub(super) const SURVEY: &str = "survey";
+/// It ends by the clock, so its planned operations say nothing about its length.
+pub(super) const CLOSING: &str = "closing";
 /// These two have their own line for each second.
 pub(super) const LOAD: &str = "load";
 pub(super) const WORKLOAD: &str = "workload";
@@ -32,6 +33,8 @@ pub(super) struct Progress {
     workers: Vec<(u64, u64)>,
     /// The ended operations of all workers when the step began.
     ended_before: u64,
+    /// The rate of the step before, for a store that has not answered in this one.
+    earlier_ops_per_sec: f64,
     has_hinted_at_records: bool,
     has_hinted_at_load: bool,
 }
@@ -44,16 +47,25 @@ impl Progress {
             shown: Instant::now(),
             workers: Vec::new(),
             ended_before: 0,
+            earlier_ops_per_sec: 0.0,
             has_hinted_at_records: false,
             has_hinted_at_load: false,
         }
     }
 
     pub(super) fn begin(&mut self, step: &'static str) {
+        let ended = self.ended();
+        self.earlier_ops_per_sec = ended as f64 / self.began.elapsed().as_secs_f64();
         self.step = step;
         self.began = Instant::now();
         self.shown = self.began;
-        self.ended_before = self.workers.iter().map(|(ended, _)| ended).sum();
+        self.ended_before += ended;
+    }
+
+    /// The ended operations of the current step.
+    fn ended(&self) -> u64 {
+        let ended: u64 = self.workers.iter().map(|(ended, _)| ended).sum();
+        ended.saturating_sub(self.ended_before)
     }
 
     /// Whether the run has not reached its workload, or the trial of its load.
@@ -79,8 +91,7 @@ impl Progress {
         if report.worker > 0 || now < self.began + ESTIMATE_TIME {
             return None;
         }
-        let ended: u64 = self.workers.iter().map(|(ended, _)| ended).sum();
-        let ended = ended.saturating_sub(self.ended_before);
+        let ended = self.ended();
         let left: u64 = self.workers.iter().map(|(_, left)| left).sum();
         let secs = (now - self.began).as_secs_f64();
         if let Some(hint) = self.hint(config, ended as f64 / secs) {
@@ -91,23 +102,28 @@ impl Progress {
         }
         self.shown = now;
         let step = self.step;
-        Some(format!(
-            "{step:<8} {secs:>4.0} s  {:>14} operations done, about {} left",
-            grouped(ended),
-            grouped(left)
-        ))
+        let line = format!(
+            "{step:<8} {secs:>4.0} s  {:>14} operations done",
+            grouped(ended)
+        );
+        if step == CLOSING {
+            return Some(line);
+        }
+        Some(format!("{line}, about {} left", grouped(left)))
     }
 
     fn hint(&mut self, config: &Config, ops_per_sec: f64) -> Option<String> {
-        if ops_per_sec == 0.0 {
-            return None;
-        }
-        if self.is_loading() && !self.has_hinted_at_records {
+        if self.is_loading() && ops_per_sec > 0.0 && !self.has_hinted_at_records {
             let hint = records_hint(config, self.step, ops_per_sec);
             self.has_hinted_at_records = hint.is_some();
             return hint;
         }
-        if self.step == WORKLOAD && !self.has_hinted_at_load {
+        let ops_per_sec = if ops_per_sec > 0.0 {
+            ops_per_sec
+        } else {
+            self.earlier_ops_per_sec
+        };
+        if self.step == WORKLOAD && ops_per_sec > 0.0 && !self.has_hinted_at_load {
             // Later, a fault of the store would lower the mean rate.
             self.has_hinted_at_load = true;
             return load_hint(config, ops_per_sec);
@@ -147,7 +163,7 @@ fn load_hint(config: &Config, ops_per_sec: f64) -> Option<String> {
         return None;
     }
     Some(format!(
-        "hint: the store answers {} operations per second, so the {} in flight take about {} after the window. To end sooner, \
+        "hint: at {} operations per second, the {} in flight take about {} after the window. To end sooner, \
          use --in-flight {}",
         grouped(ops_per_sec.ceil() as u64),
         grouped(in_flight),

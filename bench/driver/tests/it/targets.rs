@@ -237,12 +237,12 @@ fn faults_of_a_store_are_found() {
     for (lie, words) in [
         (Lie::SwapsValues, "another key's"),
         (Lie::SwapsReplies, "answers out of order"),
-        (Lie::DamagesValues, "checksum does not fit"),
-        (Lie::LosesKeys, "gets found nothing"),
+        (Lie::DamagesValues, "the first wrong byte is at offset 0"),
+        (Lie::LosesKeys, "gets found nothing (seen: record "),
         (Lie::DropsOverwrites, "stale read of record"),
         (Lie::RefusesPuts, "OOM command not allowed"),
         (Lie::Evicts, "of them during the run"),
-        (Lie::Dies, "it was lost: redis://"),
+        (Lie::Dies, "has an unknown outcome: the "),
     ] {
         measured(lie, &["verdict     INVALID", words], 1);
     }

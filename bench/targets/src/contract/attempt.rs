@@ -14,7 +14,7 @@ use super::breach::{Breach, Symptom};
 use super::rules::Rule;
 use super::trials::{Command, Exchange, Trial};
 use crate::access::StoreAccess;
-use crate::store::{Fault, PROBE_ATTEMPTS, Reply, StoreProtocol, StoreStream};
+use crate::store::{Fault, PROBE_ATTEMPTS, PROBE_PAUSE, Reply, StoreProtocol, StoreStream};
 
 /// The pause between the two pieces of a command, in which the server reads the first.
 const PIECE_PAUSE: Duration = Duration::from_millis(30);
@@ -43,7 +43,7 @@ pub(super) struct Attempt<P> {
     /// Present once the current exchange has begun.
     transfer: Option<Transfer>,
     /// How often the current exchange was repeated, and the bytes that had come for its first sending.
-    repeats: usize,
+    repeats: u32,
     first_came: Option<Vec<u8>>,
 }
 
@@ -61,6 +61,8 @@ struct Transfer {
     parsed_bytes: usize,
     /// The first command with a wrong answer or an error, and which of both it got.
     wrong: Option<(usize, Symptom)>,
+    /// Whether an error has a known meaning, so that a repetition would get it again.
+    has_final_error: bool,
     is_refused_by_state: bool,
 }
 
@@ -79,7 +81,7 @@ impl<P: StoreProtocol> Attempt<P> {
         }
     }
 
-    pub(super) fn has_error_reply(&self) -> bool {
+    pub(super) fn is_refused_by_state(&self) -> bool {
         self.transfer
             .as_ref()
             .is_some_and(|it| it.is_refused_by_state)
@@ -122,14 +124,18 @@ impl<P: StoreProtocol> Attempt<P> {
                 self.first_came = None;
                 continue;
             };
-            if self.repeats >= exchange.repeats_max(symptom) {
+            if transfer.has_final_error || self.repeats >= exchange.repeats_max(symptom) {
                 return self.breach(&exchange, transfer, symptom);
             }
             self.repeats += 1;
             self.first_came.get_or_insert(transfer.came);
-            if symptom == Symptom::WrongAnswer {
-                sleep(APPLY_PAUSE).await;
-            }
+            let is_error = symptom == Symptom::Error;
+            sleep(if is_error {
+                PROBE_PAUSE * self.repeats
+            } else {
+                APPLY_PAUSE
+            })
+            .await;
         }
         Outcome::Kept
     }
@@ -319,9 +325,12 @@ impl Transfer {
                 _ if answer == exchange.commands[index].answer() => continue,
                 // A store that has evicted the key has not reordered its writes.
                 Answer::Missing if exchange.rule == Rule::Order => continue,
-                Answer::Refused(Refusal::Unsettled | Refusal::ValueTooLong) => Symptom::Error,
-                Answer::Refused(_) => {
-                    self.is_refused_by_state |= !rest.starts_with(b"-ERR");
+                Answer::Refused(Refusal::Unsettled) => Symptom::Error,
+                Answer::Refused(refusal) => {
+                    let is_of_command =
+                        refusal == Refusal::ValueTooLong || rest.starts_with(b"-ERR");
+                    self.has_final_error = true;
+                    self.is_refused_by_state |= !is_of_command;
                     Symptom::Error
                 }
                 _ => Symptom::WrongAnswer,
@@ -355,7 +364,7 @@ impl Exchange {
     }
 
     /// How often the exchange is repeated before this symptom counts.
-    fn repeats_max(&self, symptom: Symptom) -> usize {
+    fn repeats_max(&self, symptom: Symptom) -> u32 {
         match (symptom, self.rule) {
             (Symptom::Error, _) => PROBE_ATTEMPTS - 1,
             (_, Rule::Order | Rule::Overwrite) => 0,

@@ -157,14 +157,14 @@ impl<P: StoreProtocol> Examination<'_, P> {
     }
 
     async fn try_one(&mut self, trial: Trial) -> (Attempt<P>, Outcome) {
-        let bare = self.attempt(trial.clone()).await;
-        let needs_opening = match &bare.1 {
+        let (attempt, outcome) = self.attempt(trial.clone()).await;
+        let needs_opening = match &outcome {
             Outcome::Kept => false,
-            Outcome::NotTried => bare.0.has_error_reply(),
+            Outcome::NotTried => attempt.is_refused_by_state(),
             Outcome::Breach(breach) => breach.rule.is_basic() && breach.symptom == Symptom::Error,
         };
         if !self.is_direct || !needs_opening || self.access.open::<P>().await.is_err() {
-            return bare;
+            return (attempt, outcome);
         }
         // A sentinel, a member of a cluster and a store with a password refuse a bare get.
         self.is_direct = false;

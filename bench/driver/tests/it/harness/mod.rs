@@ -1,6 +1,7 @@
 //! Shared parts of the driver's tests: correct and faulty servers in this process, and the client program.
 
 pub mod proxy;
+pub mod unfinished_store;
 
 use std::collections::HashMap;
 use std::net::TcpListener;

@@ -1,9 +1,11 @@
 //! The commands that the relay can do without, and how it finds out whether a store takes them. A proxy may close the connection
 //! at a command that it does not know.
 
+use tokio::time::sleep;
+
 use super::errors::{is_of_state, refusal};
 use super::value::{Value, ask, encoded};
-use crate::store::{Fault, PROBE_ATTEMPTS, StoreStream};
+use crate::store::{Fault, PROBE_ATTEMPTS, PROBE_PAUSE, StoreStream};
 
 pub(super) const PING: &str = "PING";
 pub(super) const INFO_SENTINEL: &str = "INFO sentinel";
@@ -41,10 +43,11 @@ pub(super) async fn ask_optional(
 pub(super) async fn probe_get(store: &mut StoreStream, login: Value) -> Result<(), Fault> {
     let get = encoded(&["GET", &store.probe_key()]);
     let mut reply = store.ask(&get, Value::parse).await?;
-    for _ in 1..PROBE_ATTEMPTS {
+    for attempt in 1..PROBE_ATTEMPTS {
         if !matches!(&reply, Value::Error(error) if refusal(error.as_bytes()).is_none()) {
             break;
         }
+        sleep(PROBE_PAUSE * attempt).await;
         // A store may hang up after an error. The error then says more.
         match store.ask(&get, Value::parse).await {
             Ok(again) => reply = again,

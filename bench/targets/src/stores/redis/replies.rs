@@ -10,6 +10,7 @@ use crate::update::AnswerBuffer;
 /// The time limit of `WAIT`, in milliseconds.
 pub(super) const WAIT_MILLIS: &str = "10000";
 const NAME: &str = "Redis";
+const SHOWN_BYTES_MAX: usize = 40;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Command {
@@ -115,6 +116,8 @@ impl ExpectedReplies {
             (Command::Del, b":0") => Answer::Deleted { existed: false },
             (Command::Del, b":1") => Answer::Deleted { existed: true },
             (_, [b'-', error @ ..]) => Answer::Refused(refused(error)?),
+            (Command::Set, _) => return Err(unexpected("SET", "+OK", head)),
+            (Command::Get, _) => return Err(unexpected("GET", "a value with its length", head)),
             _ => return Err(Fault::foreign(NAME, received)),
         };
         if is_joined && !self.is_begun {
@@ -122,6 +125,15 @@ impl ExpectedReplies {
         }
         Ok(Some((at, Reply::Answer(answer))))
     }
+}
+
+/// The first line of a reply that does not fit a plain command.
+#[cold]
+fn unexpected(command: &str, due: &str, head: &[u8]) -> Fault {
+    let came = head[..head.len().min(SHOWN_BYTES_MAX)].escape_ascii();
+    Fault::new(format!(
+        "it answers a {command} with \"{came}\" instead of {due}: a refusal of its own, another protocol, or answers out of order"
+    ))
 }
 
 /// Checks the reply to `WAIT`.

@@ -1,0 +1,236 @@
+//! The trials of a store's contract: each breach gets its cause, and the flags in the message give a figure.
+
+use std::sync::atomic::Ordering;
+
+use crate::harness::client;
+use crate::harness::unfinished_store::{Flaw, UnfinishedStore};
+
+pub const QUICK: &str =
+    "--records 200 --operations 300 --workload A --threads 1 --tasks 4 --batch-size 16";
+/// The launcher gives this flag for a store that it has started.
+pub const STARTED: &str = "--store-name mine";
+const CURE: &str = "To get a figure anyway, run with: ";
+
+/// The exit code, and all output.
+pub fn measure(store: &UnfinishedStore, flags: &str) -> (i32, String) {
+    let (code, text, complaints) = client(&format!("--target {} {flags}", store.url));
+    (code, text + &complaints)
+}
+
+fn assert_has(text: &str, words: &[&str]) {
+    for word in words {
+        assert!(text.contains(word), "{word}: {text}");
+    }
+}
+
+/// The store gets this diagnosis before any record is loaded, and a figure with the flags that the diagnosis names.
+fn is_diagnosed_and_cured(flaws: &[Flaw], words: &[&str], cure: &str) {
+    let store = UnfinishedStore::start(flaws);
+    let flags = format!("{QUICK} {STARTED} --connections 2");
+    let (code, text) = measure(&store, &flags);
+    assert_eq!(code, 1, "{text}");
+    assert_has(&text, words);
+    assert_has(
+        &text,
+        &[
+            "  sent ",
+            "  due ",
+            "  came ",
+            "  cause ",
+            &format!("{CURE}{cure}\n"),
+        ],
+    );
+    assert!(
+        store
+            .log
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|(_, key)| key.starts_with("batchkv-probe"))
+    );
+    let (code, text) = measure(&UnfinishedStore::start(flaws), &format!("{flags} {cure}"));
+    assert_eq!(code, 0, "{text}");
+}
+
+#[test]
+fn a_store_that_changes_bytes_needs_text() {
+    let cure = "--target-options text";
+    is_diagnosed_and_cured(
+        &[Flaw::ReadsLines],
+        &[
+            "due    $4\\r\\na\\r\\nb\\r\\n",
+            "came   $1\\r\\na\\r\\n",
+            "up to a line end",
+        ],
+        cure,
+    );
+    is_diagnosed_and_cured(&[Flaw::DecodesText], &["decodes a value as text"], cure);
+}
+
+#[test]
+fn a_store_that_needs_whole_commands_needs_serial() {
+    is_diagnosed_and_cured(
+        &[Flaw::WholeCommandsPerRead],
+        &["in two pieces", "then   def\\r\\n"],
+        "--target-options serial",
+    );
+}
+
+#[test]
+fn a_store_that_ends_at_an_unknown_command_needs_minimal() {
+    is_diagnosed_and_cured(
+        &[Flaw::DiesAtUnknownCommand],
+        &["the optional command PING"],
+        "--target-options minimal",
+    );
+}
+
+#[test]
+fn one_diagnosis_names_all_flags() {
+    let flaws = [
+        Flaw::OneCommandPerRead,
+        Flaw::DecodesText,
+        Flaw::FixedBuffer(100),
+        Flaw::MapPerConnection,
+    ];
+    let words = [
+        "arrive together",
+        "+OK\\r\\n, then nothing for",
+        "a value of 128 bytes",
+        "its own map",
+    ];
+    is_diagnosed_and_cured(
+        &flaws,
+        &words,
+        "--target-options serial,text --value-bytes 32 --connections 1",
+    );
+}
+
+#[test]
+fn a_breach_without_a_cure_says_so() {
+    for (flaw, words) in [
+        (Flaw::OwnNil, "came   +(nil)\\r\\n"),
+        (Flaw::ClosesAfterEachReply, "one command per connection"),
+    ] {
+        // A store that already runs gets the same diagnosis.
+        for started in [STARTED, ""] {
+            let (code, text) = measure(
+                &UnfinishedStore::start(&[flaw]),
+                &format!("{QUICK} {started}"),
+            );
+            assert_eq!(code, 1, "{text}");
+            assert_has(&text, &[words, "No flag does without that rule"]);
+        }
+    }
+}
+
+#[test]
+fn a_silent_store_gets_its_likely_cause_while_the_client_waits() {
+    use std::io::{BufRead, BufReader};
+    for (flaw, started, cure) in [
+        (Flaw::OneConnection, STARTED, "--connections 1"),
+        (Flaw::OneCommandPerRead, "", "--target-options serial"),
+    ] {
+        let store = UnfinishedStore::start(&[flaw]);
+        let mut program =
+            crate::harness::program(&format!("--target {} {QUICK} {started}", store.url));
+        let mut running = program.spawn().unwrap();
+        let mut lines = BufReader::new(running.stdout.take().unwrap()).lines();
+        let is_told = lines.any(|line| line.unwrap() == format!("{CURE}{cure}"));
+        running.kill().unwrap();
+        running.wait().unwrap();
+        assert!(is_told, "{flaw:?}");
+    }
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_store_of_one_connection_is_measured_with_one() {
+    let store = UnfinishedStore::start(&[Flaw::OneConnection]);
+    let (code, text) = measure(&store, &format!("{QUICK} {STARTED} --connections 1"));
+    assert_eq!(code, 0, "{text}");
+}
+
+#[test]
+fn a_reversed_pipeline_makes_the_run_invalid_whoever_has_started_the_store() {
+    for started in [STARTED, ""] {
+        let store = UnfinishedStore::start(&[Flaw::ReversedPipeline]);
+        let (code, text) = measure(&store, &format!("{QUICK} {started} --workload C"));
+        assert_eq!(code, 1, "{text}");
+        assert_has(
+            &text,
+            &[
+                "verdict     INVALID",
+                "- The store must execute the commands of one connection in their order",
+            ],
+        );
+        assert!(!text.contains("throughput 0.00"), "{text}");
+    }
+}
+
+#[test]
+fn a_running_store_gets_its_diagnosis_after_a_failed_run() {
+    let (code, text) = measure(&UnfinishedStore::start(&[Flaw::DecodesText]), QUICK);
+    assert_eq!(code, 1, "{text}");
+    assert_has(
+        &text,
+        &[
+            "verdict     INVALID",
+            "decodes a value as text",
+            "and 128 were due",
+        ],
+    );
+}
+
+#[test]
+fn serial_has_one_command_at_a_time_in_every_stage() {
+    let store = UnfinishedStore::start(&[]);
+    let checks = "--audit --check-linearizability 1 --mix read=0.5,update=0.3,delete=0.1,rmw=0.1";
+    let (code, text) = measure(
+        &store,
+        &format!("{QUICK} {checks} --target-options serial,multi"),
+    );
+    assert_eq!(code, 0, "{text}");
+    assert_has(&text, &["no effect beside serial"]);
+    assert_eq!(store.pipeline_max.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn text_values_have_their_true_length_and_a_later_run_knows_them() {
+    let store = UnfinishedStore::start(&[]);
+    let (code, text) = measure(
+        &store,
+        &format!("{QUICK} --target-options text --value-bytes 33 --audit"),
+    );
+    assert_eq!(code, 0, "{text}");
+    assert_has(&text, &["values of 33 bytes (printable text"]);
+    let is_text =
+        |value: &Vec<u8>| value.len() == 33 && value.iter().all(u8::is_ascii_alphanumeric);
+    assert!(store.records.lock().unwrap().values().all(is_text));
+    let (code, text) = measure(&store, &format!("{QUICK} --refuse-overwrite"));
+    assert_eq!(code, 0, "{text}");
+}
+
+#[test]
+fn probes_stay_below_the_prefix_leave_no_key_and_write_nothing_in_a_run_that_only_reads() {
+    let store = UnfinishedStore::start(&[]);
+    let flags = format!("{QUICK} --key-prefix bench: --target-options multi");
+    assert_eq!(measure(&store, &flags).0, 0);
+    assert_eq!(store.records.lock().unwrap().len(), 200);
+    let log = std::mem::take(&mut *store.log.lock().unwrap());
+    assert!(
+        log.iter()
+            .any(|(name, key)| name == "SET" && key.starts_with("bench:batchkv-probe"))
+    );
+    assert!(log.iter().all(|(_, key)| key.starts_with("bench:")));
+    let (code, text) = measure(&store, &format!("{flags} {STARTED} --no-load --workload C"));
+    assert_eq!(code, 0, "{text}");
+    assert!(
+        store
+            .log
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|(name, _)| name == "GET")
+    );
+}
