@@ -26,11 +26,13 @@ from bench.launcher.machines.shell import Shell
 from bench.launcher.machines.site import Site, endpoint
 from bench.launcher.other_stores import store_files, store_results
 from bench.launcher.other_stores.store_description import StoreDescription
+from bench.launcher.programs import queries
 from bench.launcher.programs.names import CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.supervision.program import Program, again
 
 # The only placeholder that --server-args may have. Their other braces are plain text.
 RESULTS = "{results}"
+STORE_MEMORY = "--store-memory-bytes"
 # A profile with a relative path, which is perf's default.
 _LOST_PROFILE = re.compile(r"\bperf record\b(?!.*(-o|--output)[ =]?['\"]?[/$])")
 # The loader prints this, and starts the program without the library.
@@ -58,6 +60,10 @@ class DescribedStore(Deployment):
     @property
     def fits_minimal_build(self) -> bool:
         return SERVER_BINARY not in self.store.files
+
+    def assign_flags(self, programs: Path, servers: int, clients: int) -> Config:
+        takes_memory = queries.takes(programs / CLIENT_BINARY, (STORE_MEMORY, "1"))
+        return replace(super().assign_flags(programs, servers, clients), takes_store_memory=takes_memory)
 
     def added_client_flags(self, given: list[str]) -> list[str]:
         """The client adds up repeated --target-options, so these are only the options that the user has not given."""
@@ -159,6 +165,15 @@ class DescribedStore(Deployment):
         super().start(servers)
         for node in servers.nodes:
             _check_preloaded(node, servers.record.run_dir / f"kvsserver-{node.name}.log")
+
+    def late_client_flags(self, servers: Servers) -> list[str]:
+        """The memory of the servers' nodes, by which a client judges whether the records can fit."""
+        sizes = [servers.record.hardware.get(node.name, {}).get("memory_bytes") for node in self.shards(servers)]
+        return [STORE_MEMORY, ",".join(map(str, sizes))] if self.config.takes_store_memory and all(sizes) else []
+
+    def shards(self, servers: Servers) -> list[Node]:
+        """The nodes that hold different records."""
+        return servers.nodes
 
     def before_stop(self, servers: Servers, has_failures: bool) -> None:
         for node in filter(servers.supervisor.is_ready, servers.nodes) if has_failures else ():

@@ -15,6 +15,7 @@ from bench.launcher.deployments.replica_set import ReplicaSet
 from bench.launcher.deployments.servers import Servers
 from bench.launcher.faults.event_runner import Members
 from bench.launcher.faults.events import Event
+from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import Shell
 from bench.launcher.machines.site import Site, endpoint
 from bench.launcher.other_stores.known_stores import SENTINEL
@@ -70,7 +71,10 @@ class ReplicatedStore(DescribedStore):
         return self.identity_flags(sites)
 
     def late_client_flags(self, servers: Servers) -> list[str]:
-        return self.leader_flags(servers)
+        return [*self.leader_flags(servers), *super().late_client_flags(servers)]
+
+    def shards(self, servers: Servers) -> list[Node]:
+        return servers.nodes[:1]
 
     def start(self, servers: Servers) -> None:
         super().start(servers)

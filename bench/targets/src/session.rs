@@ -241,6 +241,15 @@ async fn status<P: StoreProtocol>(
     for store in others {
         sum.add(store.protocol.status(&mut store.stream).await?);
     }
+    if target.access.options.is_serial {
+        for (_, operations) in sum
+            .settings
+            .iter_mut()
+            .filter(|(name, _)| name == "operations")
+        {
+            *operations = "one command at a time on each connection".into();
+        }
+    }
     if !first.stream.missing.is_empty() {
         let commands = first.stream.missing.join(", ");
         sum.settings.push(("missing commands".into(), commands));

@@ -192,6 +192,9 @@ pub(crate) struct RunArgs {
     /// From the launcher: the id of each shard's machine
     #[arg(long, hide = true, value_delimiter = ',')]
     pub(crate) store_machines: Vec<u64>,
+    /// From a study: the default load has batches of at most this size, which a slow store of the study needs
+    #[arg(long, hide = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX))]
+    pub(crate) default_batch_size: Option<usize>,
     /// From the launcher: the memory of each shard's machine
     #[arg(long, hide = true, value_delimiter = ',')]
     pub(crate) store_memory_bytes: Vec<u64>,

@@ -60,6 +60,8 @@ pub(crate) struct Config {
     pub(crate) load_origin: LoadOrigin,
     /// Present if the default load has smaller batches than usual.
     pub(crate) reduction: Option<Reduction>,
+    /// Whether a trial fits the load to another store's speed.
+    pub(crate) has_load_trial: bool,
     /// At most `in_flight`, so that each task has a share.
     pub(crate) tasks: u32,
     /// Operations per request on the wire, where a read-modify-write counts as two.
@@ -144,6 +146,8 @@ impl Config {
         if hosts.len() > 1 && spec.mix().share(Kind::Scan) > 0.0 {
             return Err(mix_flag.wrong(SCANS_NEED));
         }
+        let is_open = load.origin == LoadOrigin::Default && args.default_batch_size.is_none();
+        let has_load_trial = is_open && !targets.is_empty();
         let window = load.window;
         Ok(Self {
             hosts,
@@ -158,6 +162,7 @@ impl Config {
             seed: args.seed,
             load_origin: load.origin,
             reduction: load.reduction,
+            has_load_trial,
             tasks: load.tasks,
             batch_size: load.batch_size,
             window,

@@ -130,6 +130,10 @@ impl LoadSize {
             batch_size /= 2;
             reduction = Some(Reduction::LongValues);
         }
+        if let Some(smaller) = args.default_batch_size.filter(|it| *it < batch_size) {
+            batch_size = smaller;
+            reduction = Some(Reduction::SlowStore);
+        }
         let tasks = evenly(tasks.min(DEFAULT_TASKS_MAX), threads);
         // A task uses one connection to each server.
         let connections = args.connections.unwrap_or(1) as u32;

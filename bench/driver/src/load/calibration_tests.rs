@@ -156,7 +156,7 @@ async fn run_worker(config: Config, links: WorkerConnections) -> Interval {
     let mut sum = worker.stats.borrow_mut().take_rest();
     while let Ok(Message::Second(second)) = reports.try_recv() {
         if second.stage == Stage::Measured {
-            sum.add(&second.interval);
+            second.add_to(&mut sum);
         }
     }
     sum

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Run;
-use crate::command::load_size::{LoadOrigin, Reduction, batch_size_min};
+use crate::command::load_size::{Reduction, batch_size_min};
 use crate::load::control::Command;
 use crate::terminal::{grouped, say};
 
@@ -46,7 +46,7 @@ impl Run {
     pub(super) async fn fit_load_to_store(&mut self) -> Option<()> {
         let least = batch_size_min(&self.config.spec);
         let usual = self.config.batch_size;
-        if !self.config.has_targets() || self.config.load_origin != LoadOrigin::Default {
+        if !self.config.has_load_trial {
             return Some(());
         }
         let mut tried = least;

@@ -262,7 +262,7 @@ fn a_store_that_lets_nobody_in_is_named_before_the_run() {
     let server = crate::harness::Server::start(0, 1);
     let (code, _, complaints) = client(&format!("--target redis://{} {SMALL}", server.address));
     assert_eq!(code, 1, "{complaints}");
-    assert!(complaints.contains("closed the connection"), "{complaints}");
+    assert!(complaints.contains("another protocol"), "{complaints}");
 }
 
 #[test]

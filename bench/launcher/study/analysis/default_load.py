@@ -1,4 +1,7 @@
-"""Pure: the load that a client chooses if no flag names one. It depends on the client's version, threads and servers."""
+"""Pure: the load that a client chooses if no flag names one.
+
+It depends on the client's version, threads and servers, and on the speed of another store.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +14,24 @@ from plots.summary import Summary
 SETTINGS = ("tasks", "batch-size")
 # This flag asks for the standard job. A flag for its tasks would replace those of a testbed.
 STANDARD_BATCHES = ("--batch-size", older_programs.STANDARD_JOB["batch-size"])
+# Sets the batches of the default load, in place of the client's own trial of the store.
+BATCH_SIZE_FLAG = "--default-batch-size"
+# The end of the flags of a run that only shows which load its store needs.
+PROBE = ("--secs", "1", "--warmup-secs", "0")
+
+
+def is_reduced(summary: Summary) -> bool:
+    """Whether the default load has smaller batches because a store is slow."""
+    return summary.get("flags", {}).get("reduced-load") == "a slow store"
+
+
+def batch_size(summary: Summary) -> int:
+    return int(summary["flags"]["batch-size"])
+
+
+def operations(summary: Summary) -> int:
+    """The operations that a client has in flight to each server."""
+    return int(summary["flags"]["tasks"]) * batch_size(summary)
 
 
 def is_named(flags: Sequence[str]) -> bool:

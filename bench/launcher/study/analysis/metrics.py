@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from plots import deployment
-from plots.summary import Summary
+from plots.summary import Summary, failure_rate
 from plots.workload import KINDS
 
 # The course record as published: its rate, its nodes (m510), and its workload in the words of a summary.
@@ -22,7 +22,7 @@ RECORD_FLAGS = {"load": "true", "verify": "true"}
 RECORD_MAY_DIFFER = {
     "name", "line", "fingerprint", "value_check", "hosts", "seed", "secs", "warmup-secs", "operations", "shares-machine",
     "default-load", "cluster-load", "rate-load", "tasks", "batch-size", "window", "in-flight", "connections", "threads", "dedup-answers",
-    "audit", "check-linearizability", "server-time",
+    "audit", "check-linearizability", "server-time", "reduced-load",
 }  # fmt: skip
 
 
@@ -66,13 +66,6 @@ def _cpu_ns_per_op(run: Summary) -> float | None:
     return sum(node["usage"]["process_cpu_secs"] for node in nodes) * 1e9 / _measured_ops(run) if nodes else None
 
 
-def _failure_rate(run: Summary) -> float:
-    """The share of operations that were refused, lost or answered wrongly, from the first to the last request."""
-    answered = sum(server["answered"][kind] for server in run["per_server"] for kind in ("gets", "puts", "deletes"))
-    lost = run["errors"] + run["unknown_ops"]
-    return (lost + run["verify_failures"]) / (lost + answered)
-
-
 def _record_ratio(run: Summary) -> float | None:
     """None unless the run is the record's workload on as many nodes."""
     settings = {name: value for name, value in (run["workload"] | run["flags"]).items() if name not in RECORD_MAY_DIFFER}
@@ -104,7 +97,7 @@ METRICS = {
     # Of the measured window, in both directions.
     "bytes_per_op": Metric(lambda run: (run["bytes_sent"] + run["bytes_received"]) / _measured_ops(run)),
     "cpu_ns_per_op": Metric(_cpu_ns_per_op),
-    "failure_rate": Metric(_failure_rate, of_invalid=True),
+    "failure_rate": Metric(failure_rate, of_invalid=True),
     "longest_pause_secs": Metric(lambda run: run["cluster"]["retries"]["longest_pause_secs"], of_invalid=True),
     # The longest recovery of the throughput after an event; none if it did not recover.
     "recovery_secs": _with_events(lambda run: max(event["recovery_secs"] for event in run["events"])),

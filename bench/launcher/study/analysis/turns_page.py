@@ -16,6 +16,7 @@ from bench.launcher.study.analysis.metrics import METRICS
 from bench.launcher.study.analysis.table import Table
 from plots import caveats, deployment
 from plots.summary import Summary
+from plots.units import percent
 
 
 def settings_table(sides: dict[str, Summary]) -> Table:
@@ -40,10 +41,12 @@ def write_files(
 ) -> None:
     """Writes page.json and results.csv. `argv` follow run-study.sh; `chart` has the keys that `plots.turns` draws."""
     has_latencies = not (chart or {}).get("interleaved")
+    shares = {name: METRICS["failure_rate"].of(run) for name, run in runs.items()}
     rows = [
         {"run": name, "ops/s": f"{run['ops_per_sec']:,.0f}", "in flight": f"{run['in_progress_mean']:,.0f}"}
         | {f"{each} ms": f"{run['latency_us'][each] / 1e3:,.3f}" for each in run["latency_us"] if has_latencies}
         | (_service(run) | {"limited by": deployment.limit(run)} if has_latencies else {})
+        | ({"failed": percent(shares[name] or 0, 3)} if any(shares.values()) else {})
         | {"verdict": run["verdict"], "in doubt": caveats.doubted([run]) if has_latencies else ""}
         for name, run in runs.items()
     ]

@@ -39,7 +39,7 @@ from bench.launcher.command_line import properties
 from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say
-from bench.launcher.study.analysis import description, turns_page
+from bench.launcher.study.analysis import default_load, description, turns_page
 from bench.launcher.study.compare_study import conclusion, interleaved, saved_results, sides
 from bench.launcher.study.compare_study.comparison import ORDER, ROUNDS_MIN
 from bench.launcher.study.compare_study.sides import Side, side
@@ -162,7 +162,7 @@ class Compare(Series):
     def measure(self) -> None:
         probes = self._probe(self._sides, "probe")
         if load := sides.common_load(self._sides, self.flags, probes):
-            say(f"the sides' default loads differ, so both get {shlex.join(load)}")
+            say(f"the sides' default loads differ, or are reduced, so both get {shlex.join(load)}")
             self.flags += load
             probes = self._probe(self._sides, "probe-load")
         self._bound_load(probes)
@@ -193,13 +193,21 @@ class Compare(Series):
         say(f"the sides would have unequal loads, so --in-flight bounds each side to {operations} operations")
         self._sides = bounded
 
+    def _run_with_load_of(self, request: Request, probe: Summary) -> Summary:
+        """A store near the limit of speed may get a reduced load in a later run only. That run is repeated."""
+        summary = self.run(request)
+        if not default_load.is_reduced(summary) or default_load.is_reduced(probe):
+            return summary
+        words = [*request.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(probe))]
+        return self.run(replace(request, name=f"{request.name}-usual-load", words=words))
+
     def _keep(self, run: str, summary: Summary, probes: dict[str, Summary]) -> None:
         sides.check_unchanged(run[-1], probes[run[-1]], run, summary)
         self._runs[run] = summary
 
     def _measure_in_turns(self, number: int, probes: dict[str, Summary]) -> None:
         for request in self._round(number):
-            summary = self.run(request)
+            summary = self._run_with_load_of(request, probes[request.name[-1]])
             self._keep(request.name, summary, probes)
             doubted = caveats.doubted([summary])
             say(

@@ -35,6 +35,10 @@ class Progress:
             draw(CLEAR)
         self._done += runs
 
+    def add(self, runs: int) -> None:
+        """Counts runs that were not planned."""
+        self._total += runs
+
     def skip(self, runs: int) -> None:
         """Counts runs of an earlier session."""
         self._done += runs

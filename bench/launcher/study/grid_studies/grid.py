@@ -19,9 +19,10 @@ from bench.launcher.common import installation
 from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.terminal import copied_to, say
 from bench.launcher.programs.digests import digests
+from bench.launcher.study.analysis import default_load
 from bench.launcher.study.analysis.description import Mislabelled
 from bench.launcher.study.analysis.report import complain
-from bench.launcher.study.engine.outcome import COUNTED, VERDICTS
+from bench.launcher.study.engine.outcome import COUNTED, VERDICTS, Outcome
 from bench.launcher.study.engine.progress import Progress, duration
 from bench.launcher.study.engine.runner import Request, Runner
 from bench.launcher.study.engine.study import LOG, Stopped, Study
@@ -38,6 +39,7 @@ from bench.launcher.study.grid_studies import (
 from bench.launcher.study.grid_studies.arguments import Arguments
 from bench.launcher.study.grid_studies.plan import Definition, Run
 from bench.launcher.study.grid_studies.study_dir import FORMAT_VERSION, Row, StudyDir, default_placement
+from plots.summary import Summary
 
 PAUSE_SECS = 1
 
@@ -100,7 +102,7 @@ class Grid(Study):
     def _execute(self, run: Run) -> Row:
         """Raises a LaunchError if the run has no result, so that it stays pending."""
         with busy_loop() if self._preset.has_busy_loops and tables.has_busy_loop(run.order) else nullcontext():
-            outcome = self._runner.run(self._folder.path, self._request(run))
+            request, outcome = self._run_with_equal_load(run)
         outcome.require_result()
         verdict, failure = outcome.judge()
         summary = outcome.summary or {}
@@ -112,7 +114,7 @@ class Grid(Study):
             "point": run.point,
             "repetition": run.repetition,
             "order": run.order,
-            "command": self._definition.command(run),
+            "command": " ".join([self._definition.command(run), *request.words[len(self._definition.words(run)) :]]),
             "flags": self._definition.flags_of(run),
             "seed": run.seed,
             "commit": summary.get("commit", "unknown"),
@@ -125,6 +127,37 @@ class Grid(Study):
             "files": str(outcome.files.relative_to(self._folder.path)),
             "summary": outcome.summary,
         }
+
+    def _run_with_equal_load(self, run: Run) -> tuple[Request, Outcome]:
+        """Executes a run. If a slow store reduces the default load, it does so for the run's whole load group."""
+        request = self._request(run)
+        model = other_stores.earlier_load(run, self._folder.rows) or self._smallest_load(run)
+        if model is None:
+            return request, self._runner.run(self._folder.path, request)
+        words = [*request.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(model))]
+        if not default_load.is_reduced(model):
+            outcome = self._runner.run(self._folder.path, request)
+            # A store near the limit of speed may get a reduced load in a later run only.
+            if not default_load.is_reduced(outcome.summary or {}):
+                return request, outcome
+            self._runner.progress.add(1)
+        request = replace(request, words=words)
+        return request, self._runner.run(self._folder.path, request)
+
+    def _smallest_load(self, run: Run) -> Summary | None:
+        """Makes a short run that does not count on each store that may be slow."""
+        summaries = []
+        for number, probed in enumerate(other_stores.probed_stores(self._definition, run)):
+            words = [*self._definition.words(probed), *default_load.PROBE]
+            self._runner.progress.add(1)
+            request = Request(f"probes/{run.order}-{number}", words, f"load of {point_texts.describe(probed.point)}")
+            summary = self._runner.run(self._folder.path, request).summary
+            summaries += [summary] if summary and summary.get("ops_per_sec") else []
+        smallest = min(summaries, key=default_load.batch_size, default=None)
+        if smallest and default_load.is_reduced(smallest):
+            size = default_load.batch_size(smallest)
+            self._runner.progress.say(f"a store is slow, so all stores get batches of {size:,} at this point")
+        return smallest
 
     def conclude(self) -> int:
         self._print_tables()

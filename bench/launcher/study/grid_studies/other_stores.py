@@ -10,10 +10,12 @@ from bench.launcher.command_line.arguments import parse as parse_launcher_args
 from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import label_of
 from bench.launcher.deployments import kinds
+from bench.launcher.study.analysis import default_load
 from bench.launcher.study.analysis.description import Mislabelled
 from bench.launcher.study.engine.outcome import COUNTED
 from bench.launcher.study.grid_studies.plan import Definition, Run, all_axes, key
 from bench.launcher.study.grid_studies.study_dir import Row
+from plots.summary import Summary
 
 # The studies that measure a feature of batchkv, with that feature.
 OWN_FEATURES = {
@@ -22,6 +24,7 @@ OWN_FEATURES = {
     "kubernetes": "pods",
 }
 THREADS_GRID = "server threads"
+STORE_AXES = ("store", "target")
 # Of all clients to one server. A simple server fails at 1,024 open files.
 CONNECTIONS_MAX = 1000
 # Of a client with the default load, which then has as many tasks.
@@ -62,6 +65,36 @@ def with_connection_per_task(study: Definition) -> Definition:
         if config.store and config.store.directory and tasks.isdecimal() and "connections" not in label:
             connections[key(part, point, 0)] = min(int(tasks), max(1, CONNECTIONS_MAX // (config.clients or 1)))
     return replace(study, connections=connections)
+
+
+def load_group(run: Run) -> str:
+    """The same text for all runs that differ only in their store or repetition. They get the same default load."""
+    return key(run.part, {axis: value for axis, value in run.point.items() if axis not in STORE_AXES}, 0)
+
+
+def probed_stores(study: Definition, run: Run) -> list[Run]:
+    """The points in a run's load group whose stores may be slow; none if the group has a single store."""
+    group = [each for part, point in study.points if load_group(each := Run(0, part, point, 0)) == load_group(run)]
+    if len(group) == 1 or default_load.is_named(study.words(run)):
+        return []
+    return [each for each in group if _may_be_slow(parse_launcher_args(study.words(each)))]
+
+
+def _may_be_slow(config: Config) -> bool:
+    """Of the known stores, only those that are built for disks are."""
+    if config.store:
+        return config.store.directory is not None or config.store.has_files_in_memory
+    return "://" in (config.target or "")
+
+
+def earlier_load(run: Run, rows: list[Row]) -> Summary | None:
+    """The summary of the first run in a run's load group that had the default load."""
+    for row in rows:
+        is_of_group = load_group(Run(0, row["part"], row["point"], 0)) == load_group(run)
+        summary = row["summary"] or {}
+        if is_of_group and "default-load" in summary.get("flags", {}) and summary.get("ops_per_sec"):
+            return row["summary"]
+    return None
 
 
 def check_builds(study: Definition, programs: Path, earlier: list[Row]) -> None:

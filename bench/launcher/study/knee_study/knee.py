@@ -45,6 +45,8 @@ MICROS = {"us": 1.0, "ms": 1e3, "s": 1e6}
 OVERLOAD_RULES = {
     "failed", "nothing-measured", "refused", "unknown", "counts-not-told", "served-otherwise", "wrong-mix",
 }  # fmt: skip
+# A store that sheds load breaks only these rules. Its failed operations then make a rate count as missed.
+SHEDDING_RULES = {"refused", "unknown", "wrong-mix"}
 # A run must have this many operations beyond the percentile.
 TAIL_OPERATIONS_MIN = 3
 # The usual number of open loops without repetitions.
@@ -107,11 +109,13 @@ class Knee(Series):
             say(knee_texts.run_line(search, self._percentile, summary))
 
     def _run_overloaded(self, request: Request) -> Summary:
-        """As `run`, but an INVALID run counts if its rate was too high."""
+        """As `run`, but an INVALID run counts if its load was too high."""
         try:
             return self.run(request)
         except InvalidRun as invalid:
-            if has_missed_rate(invalid.summary) and invalid.faults <= OVERLOAD_RULES and invalid.summary["latency_us"]:
+            is_overloaded = any(found["rule"] == "rate-missed" for found in invalid.summary["findings"])
+            allowed = OVERLOAD_RULES if is_overloaded else SHEDDING_RULES
+            if invalid.faults <= allowed and invalid.summary["latency_us"]:
                 return invalid.summary
             raise
 
@@ -176,7 +180,8 @@ def _rate_min(percentile: str, summary: Summary) -> float:
 
 
 def _point(rate: float, summary: Summary, percentile: str) -> Point:
-    has_kept_up = not {"rate-missed", "dropped-arrivals"} & {it["rule"] for it in summary.get("findings", ())}
+    has_dropped = any(found["rule"] == "dropped-arrivals" for found in summary.get("findings", ()))
+    has_kept_up = not (has_missed_rate(summary) or has_dropped)
     return Point(rate, summary["ops_per_sec"], summary["latency_us"][percentile], has_kept_up)
 
 

@@ -6,9 +6,10 @@ from pathlib import Path
 
 from bench.launcher.common.terminal import say
 from bench.launcher.study.analysis import turns_page
+from bench.launcher.study.analysis.metrics import METRICS
 from bench.launcher.study.knee_study.knee_search import Search
 from plots.summary import Summary
-from plots.units import many, ms_text, ops_text
+from plots.units import many, ms_text, ops_text, percent
 
 
 def run_line(search: Search, percentile: str, summary: Summary) -> str:
@@ -16,9 +17,12 @@ def run_line(search: Search, percentile: str, summary: Summary) -> str:
     if not point.rate:
         remark = "closed loop, no proof of a latency"
     elif not point.has_kept_up:
-        remark = f"missed {point.rate:,.0f} ops/s" + (", INVALID" if summary["verdict"] == "INVALID" else "")
+        remark = f"missed {point.rate:,.0f} ops/s"
     else:
         remark = "good" if search.is_good(point) else "over the limit"
+    if summary["verdict"] == "INVALID":
+        failed = METRICS["failure_rate"].of(summary)
+        remark += f", INVALID: {percent(failed, 3)} of the operations failed" if failed else ", INVALID"
     latency = f"{percentile} {point.latency_us / 1e3:>9.3f} ms"
     return f"{point.throughput:>14,.0f} ops/s  {latency}  {summary['in_progress_mean']:>9,.0f} in flight  {remark}"
 

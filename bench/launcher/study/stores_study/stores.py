@@ -48,7 +48,7 @@ from bench.launcher.other_stores import store_description
 from bench.launcher.other_stores.known_stores import DOWN_AFTER_MILLIS, STORES, Store
 from bench.launcher.programs import queries
 from bench.launcher.programs.names import CLIENT_BINARY
-from bench.launcher.study.analysis import description
+from bench.launcher.study.analysis import default_load, description
 from bench.launcher.study.analysis.description import Labelled, Mislabelled
 from bench.launcher.study.engine import options, time_estimate
 from bench.launcher.study.engine.measurement import InvalidRun
@@ -64,6 +64,8 @@ from plots import older_programs
 from plots.summary import Summary
 
 BATCH_SIZE, TASKS = 512, 32
+# The client's default batches are this many times as large, for the same operations in flight.
+DEFAULT_BATCH_RATIO = 4
 # Settings that the store or its form decides.
 OF_THE_STORE = ("target", "hosts", "store", "event", "tasks", "connections")
 URLS = "redis://, memcached:// or etcd:// with HOST:PORT"
@@ -138,6 +140,8 @@ class Stores(Series):
         self._rounds = self.options.repetitions or 3
         self._has_trials = not (self._events or "--no-trials" in self.values)
         self._first: Labelled | None = None
+        self._tasks = TASKS
+        self._batch_size = BATCH_SIZE
         self._is_bounded = bool(self._base_load()) and not {"rate", "in-flight"} & label_of(self.flags).keys()
         # Until `check` has asked the nodes and the client, this machine and a guess stand for them.
         self._machines: Machines | None = None
@@ -155,7 +159,7 @@ class Stores(Series):
     def _base_load(self) -> list[str]:
         """The flags that precede the user's, unless YCSB's threads are the load."""
         has_threads = properties.value_of(self.flags, "threadcount")
-        return [] if has_threads else ["--batch-size", str(BATCH_SIZE), "--tasks", str(TASKS)]
+        return [] if has_threads else ["--batch-size", str(self._batch_size), "--tasks", str(self._tasks)]
 
     def _job_for(self, settings: Settings) -> Job:
         """`settings` are the client's, with the base load."""
@@ -202,22 +206,56 @@ class Stores(Series):
                     machine.require(*each.programs)
         self._rows = self._chosen()
         self._is_bounded &= queries.takes(self.runner.own_programs() / CLIENT_BINARY, ("--in-flight", "1"))
-        self._job = self._job_for(self._client_settings())
+        self._job = self._job_for(self._client_settings(self._base_load()))
+        if self._has_own_load() and "reduced-load" in (default := self._client_settings([])):
+            self._reduce_load(TASKS * int(default["batch-size"]) // DEFAULT_BATCH_RATIO, "the values are long")
         if self._is_bounded and "--in-flight" not in self._job.common:
             raise UsageError("write --batch-size, --tasks and --window as digits for this client, or give --in-flight")
 
-    def _client_settings(self) -> Settings:
+    def _has_own_load(self) -> bool:
+        """Whether the study chooses the load, and not the user."""
+        return bool(self._base_load()) and not default_load.is_named(self.flags)
+
+    def _reduce_load(self, operations: int, cause: str) -> None:
+        """Gives all stores at most so many operations in flight. A read-modify-write needs batches of two."""
+        if operations >= self._tasks * self._batch_size:
+            return
+        self._batch_size = max(2, operations // TASKS)
+        self._tasks = max(1, operations // self._batch_size)
+        self._job = self._job_for(self._client_settings(self._base_load()))
+        say(f"{cause}, so all stores get {shlex.join(self._base_load())}")
+
+    def _fit_load_to(self, row: Row) -> None:
+        """Makes a short run with the client's default load, which shows whether the user's store is slow."""
+        assert self._machines  # `check` precedes the first run
+        job = replace(self._job, common=[], flags=[*self.flags, *default_load.PROBE], events=[])
+        name = self._run_name(row, "probe")
+        place = place_words(row.store, self._machines, self.folder.path / name)
+        try:
+            summary = self.run(Request(name, run_words(row.store, Form(), job, place), f"load of {row.name}"))
+        except InvalidRun as invalid:
+            summary = invalid.summary
+        except LaunchError as error:  # the store's own runs show the failure
+            self.tolerate(error)
+            return
+        if default_load.is_reduced(summary):
+            self._reduce_load(default_load.operations(summary), f"{row.name} is slow")
+
+    def _client_settings(self, load: list[str]) -> Settings:
         """Only the client reads all units. One store that takes the flags is enough: another may lack a feature."""
-        self._job = replace(self._job, common=self._base_load(), events=[])
+        job = replace(self._job, common=load, events=[])
         refusals = []
         for row in self._rows:
             try:
-                return self.runner.check(self._request(row, Form(), "", ["--local"]))
+                return self.runner.check(Request("", run_words(row.store, Form(), job, ["--local"])))
             except UsageError as refusal:
                 refusals.append(refusal)
         raise refusals[0]
 
     def measure(self) -> None:
+        for row in self._rows:
+            if row.store.name not in STORES and self._has_own_load():
+                self._fit_load_to(row)
         forms = {row.name: self._best_form(row) for row in self._rows}
         for number in range(1, self._rounds + 1):
             for row in self._rows:
