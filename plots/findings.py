@@ -231,7 +231,7 @@ def _failure_sentences(points: list[Point]) -> list[str]:
         return []
     worst = max(known, key=lambda point: point.known("failure_rate"))
     if not worst.median("failure_rate"):
-        return ["No operation failed."]
+        return ["No measured operation failed."]
     rate = percent(worst.known("failure_rate"), 3)
     return [f"Most operations failed with {worst.name}: {rate} of them."]
 

@@ -36,6 +36,7 @@ class Summary(TypedDict, total=False):
     hit_rate: float
     errors: int
     unknown_ops: int
+    failed_share: float
     verified: int
     verify_failures: int
     bytes_sent: int
@@ -62,13 +63,6 @@ class Summary(TypedDict, total=False):
 
 def has_missed_rate(summary: Summary) -> bool:
     """Whether an open loop did not reach its offered rate. A failed operation counts as missed."""
-    rules = {finding["rule"] for finding in summary.get("findings", ())}
-    has_failed_operations = "rate" in summary.get("flags", {}) and bool(rules & {"refused", "unknown"})
-    return "rate-missed" in rules or has_failed_operations
-
-
-def failure_rate(run: Summary) -> float:
-    """The share of operations that were refused, lost or answered wrongly, from the first to the last request."""
-    answered = sum(server["answered"][kind] for server in run["per_server"] for kind in ("gets", "puts", "deletes"))
-    lost = run["errors"] + run["unknown_ops"]
-    return (lost + run["verify_failures"]) / (lost + answered)
+    if "rate" in summary.get("flags", {}) and summary.get("failed_share"):
+        return True
+    return any(finding["rule"] == "rate-missed" for finding in summary.get("findings", ()))

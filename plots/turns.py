@@ -19,7 +19,7 @@ from plots.page import Image, Page
 from plots.run_page import host_text
 from plots.study_tables import printed_table
 from plots.style import COLOURS, FAINT, INK, PAPER, legend_below, new_axes, save
-from plots.summary import Summary, failure_rate, has_missed_rate
+from plots.summary import Summary, has_missed_rate
 from plots.units import many, ms_text, ops_text, percent
 
 FILE = "page.json"
@@ -117,8 +117,8 @@ def _draw_search(search: dict, runs: list[Summary], directory: Path) -> Image:
     if missed:
         axes.plot(*zip(*(places[run] for run in missed)), "o", color=COLOURS[0], markerfacecolor=PAPER, label="offered rate missed")
     for run in missed:
-        if runs[run].get("errors") or runs[run].get("unknown_ops"):
-            text = f"{percent(failure_rate(runs[run]), 1)} failed"
+        if share := runs[run].get("failed_share"):
+            text = f"{percent(share, 2)} failed"
             axes.annotate(text, places[run], xytext=(-6, 4), textcoords="offset points", ha="right", color=INK)
     limit_ms = search["limit_us"] * US_TO_MS
     axes.axhline(limit_ms, color=FAINT, linestyle="--", label=f"limit, {ms_text(limit_ms)} ms")

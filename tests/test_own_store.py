@@ -154,6 +154,23 @@ def test_a_server_that_does_not_answer_is_explained(script: str, ready_secs: int
     assert all(word in done.stderr for word in ["did not start", *words]), done.stderr
 
 
+def test_a_broken_rule_is_shown_and_its_option_in_the_description_gets_a_figure(real: Launcher, tmp_path: Path) -> None:
+    decoding = 'store.records[key] = []byte(strings.ToValidUTF8(string(value), "?"))'
+    path = Path(example(tmp_path, {"store.records[key] = value": decoding}))
+    done = real.run("--store", str(path), *SMALL)
+    assert done.returncode == 1 and real.processes() == []
+    for words in ("must keep a value that is not UTF-8", r"came   $3\r\na?b\r\n", "run with: --target-options text"):
+        assert words in done.stdout + done.stderr
+    path.write_text(path.read_text() + 'options = ["text"]\n')
+    assert summary_of(real, "--store", str(path), *SMALL)["verified"] > 0
+
+
+def test_records_beyond_the_memory_of_redis_are_refused(real: Launcher) -> None:
+    done = real.run("--store", "redis", "--local", "--no-plots", "--value-bytes", "1000000", "--records", "1000000000")
+    assert done.returncode != 0 and "--records" in done.stdout + done.stderr
+    assert "loaded" not in done.stdout and real.processes() == []
+
+
 def test_a_daemon_and_its_sibling_are_measured_and_stopped(real: Launcher, tmp_path: Path) -> None:
     loop = f"setsid /bin/sh -c 'echo $$ $PWD >{tmp_path}/loop; while :; do :; done' &"
     summary = summary_of(real, "--store", described(tmp_path, f"{loop} {SERVER} --daemonize yes --pidfile pid"), *LOCAL, *BY_TIME)

@@ -89,7 +89,7 @@ def test_failures_are_said_or_their_absence() -> None:
     points = [point(9e6, tasks=1), point(8e6, tasks=8)]
     for known in points:
         known.metrics["failure_rate"] = Interval(0.0, None, None, 3)
-    assert "No operation failed." in findings.sentences(of(points))
+    assert "No measured operation failed." in findings.sentences(of(points))
     points[1].metrics["failure_rate"] = Interval(0.0125, None, None, 3)
     assert "Most operations failed with tasks 8: 1.250 % of them." in findings.sentences(of(points))
 

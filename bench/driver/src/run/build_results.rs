@@ -98,7 +98,9 @@ pub(crate) fn results(
     let threads = outcome
         .snapshots
         .busiest_threads(config.member.client as usize);
-    Ok((results, SummaryExtension::new(threads, &latencies)))
+    let mut extension = SummaryExtension::new(threads, &latencies);
+    extension.take_failures(&results.summary, &results.series);
+    Ok((results, extension))
 }
 
 /// The recorded histories by client 0's clock. `merge` checks those of all clients together.

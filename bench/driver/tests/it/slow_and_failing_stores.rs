@@ -44,6 +44,9 @@ fn errors_in_every_stage_are_counted_and_cause_no_other_finding() {
                 .contains("ERR backend timeout")
         );
         assert!(summary["unknown_ops"].as_u64().unwrap() >= 50, "{text}");
+        let share = summary["failed_share"].as_f64().unwrap();
+        assert!((0.08..0.12).contains(&share), "{text}");
+        assert!(text.contains("% of the measured operations"), "{text}");
         let counts = &summary["counts"];
         assert_eq!(counts["misses"], 0);
         assert!(counts["reads"].as_u64().unwrap() + counts["updates"].as_u64().unwrap() > 250);

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from plots import deployment
-from plots.summary import Summary, failure_rate
+from plots.summary import Summary
 from plots.workload import KINDS
 
 # The course record as published: its rate, its nodes (m510), and its workload in the words of a summary.
@@ -66,6 +66,17 @@ def _cpu_ns_per_op(run: Summary) -> float | None:
     return sum(node["usage"]["process_cpu_secs"] for node in nodes) * 1e9 / _measured_ops(run) if nodes else None
 
 
+def _failure_rate(run: Summary) -> float:
+    """The share of operations that were refused, lost or answered wrongly.
+
+    It is that of the whole run, but another store's refusals and losses count only in the measured window.
+    """
+    answered = sum(server["answered"][kind] for server in run["per_server"] for kind in ("gets", "puts", "deletes"))
+    lost = run["errors"] + run["unknown_ops"]
+    lost_share = run.get("failed_share", lost / (lost + answered))
+    return lost_share + run["verify_failures"] / (lost + answered)
+
+
 def _record_ratio(run: Summary) -> float | None:
     """None unless the run is the record's workload on as many nodes."""
     settings = {name: value for name, value in (run["workload"] | run["flags"]).items() if name not in RECORD_MAY_DIFFER}
@@ -97,7 +108,7 @@ METRICS = {
     # Of the measured window, in both directions.
     "bytes_per_op": Metric(lambda run: (run["bytes_sent"] + run["bytes_received"]) / _measured_ops(run)),
     "cpu_ns_per_op": Metric(_cpu_ns_per_op),
-    "failure_rate": Metric(failure_rate, of_invalid=True),
+    "failure_rate": Metric(_failure_rate, of_invalid=True),
     "longest_pause_secs": Metric(lambda run: run["cluster"]["retries"]["longest_pause_secs"], of_invalid=True),
     # The longest recovery of the throughput after an event; none if it did not recover.
     "recovery_secs": _with_events(lambda run: max(event["recovery_secs"] for event in run["events"])),

@@ -45,7 +45,7 @@ MICROS = {"us": 1.0, "ms": 1e3, "s": 1e6}
 OVERLOAD_RULES = {
     "failed", "nothing-measured", "refused", "unknown", "counts-not-told", "served-otherwise", "wrong-mix",
 }  # fmt: skip
-# A store that sheds load breaks only these rules. Its failed operations then make a rate count as missed.
+# Another store that sheds load breaks only these rules. A rate at which a measured operation failed counts as missed.
 SHEDDING_RULES = {"refused", "unknown", "wrong-mix"}
 # A run must have this many operations beyond the percentile.
 TAIL_OPERATIONS_MIN = 3
@@ -113,10 +113,11 @@ class Knee(Series):
         try:
             return self.run(request)
         except InvalidRun as invalid:
-            is_overloaded = any(found["rule"] == "rate-missed" for found in invalid.summary["findings"])
-            allowed = OVERLOAD_RULES if is_overloaded else SHEDDING_RULES
-            if invalid.faults <= allowed and invalid.summary["latency_us"]:
-                return invalid.summary
+            summary = invalid.summary
+            is_overloaded = any(found["rule"] == "rate-missed" for found in summary["findings"])
+            is_shedding = "failed_share" in summary and invalid.faults <= SHEDDING_RULES
+            if (is_shedding or (is_overloaded and invalid.faults <= OVERLOAD_RULES)) and summary["latency_us"]:
+                return summary
             raise
 
     def _write_page(self) -> None:
@@ -132,6 +133,8 @@ class Knee(Series):
         doubted = caveats.doubted([list(self._runs.values())[search.points.index(best)]]) if best else ""
         if doubted:
             say(f"in doubt at the knee: {doubted}")
+        for notice in knee_texts.notices(search, self._runs):
+            say(notice)
         if not best:
             lowest = ops_text(search.curve[0].rate)
             say(f"the lowest rate was {lowest} ops/s; a lower one may need more --secs for its {self._percentile}")

@@ -6,10 +6,16 @@ from pathlib import Path
 
 from bench.launcher.common.terminal import say
 from bench.launcher.study.analysis import turns_page
-from bench.launcher.study.analysis.metrics import METRICS
 from bench.launcher.study.knee_study.knee_search import Search
 from plots.summary import Summary
 from plots.units import many, ms_text, ops_text, percent
+
+
+def _failures_text(summary: Summary) -> str:
+    share = summary.get("failed_share")
+    if share is None:
+        return ""
+    return f": {percent(share, 3)} of the operations failed" if share else ": only unmeasured operations failed"
 
 
 def run_line(search: Search, percentile: str, summary: Summary) -> str:
@@ -21,8 +27,7 @@ def run_line(search: Search, percentile: str, summary: Summary) -> str:
     else:
         remark = "good" if search.is_good(point) else "over the limit"
     if summary["verdict"] == "INVALID":
-        failed = METRICS["failure_rate"].of(summary)
-        remark += f", INVALID: {percent(failed, 3)} of the operations failed" if failed else ", INVALID"
+        remark += ", INVALID" + _failures_text(summary)
     latency = f"{percentile} {point.latency_us / 1e3:>9.3f} ms"
     return f"{point.throughput:>14,.0f} ops/s  {latency}  {summary['in_progress_mean']:>9,.0f} in flight  {remark}"
 
@@ -31,6 +36,13 @@ def conclusion(search: Search, percentile: str) -> str:
     if search.best is None:
         return f"no rate keeps {percentile} below {search.limit_us / 1e3:g} ms"
     return f"knee {search.best.throughput:.2f} ops/s with {percentile} of {search.best.latency_us / 1e3:.3f} ms"
+
+
+def notices(search: Search, runs: dict[str, Summary]) -> list[str]:
+    found = [] if search.next_rate() is None else ["The search ended early, so this result is not final."]
+    if search.best and list(runs.values())[search.points.index(search.best)]["verdict"] == "INVALID":
+        found.append("The run at the knee is INVALID: the store failed operations before or after the measured ones.")
+    return found
 
 
 def write_page(files: Path, argv: list[str], search: Search, percentile: str, runs: dict[str, Summary]) -> None:
@@ -47,7 +59,6 @@ def write_page(files: Path, argv: list[str], search: Search, percentile: str, ru
         )
     peak_rate = ops_text(search.points[0].throughput)
     peak = f"The closed loop reached {peak_rate} ops/s. Its latency omits stalls, so it is not drawn."
-    notices = [] if search.next_rate() is None else ["The search ended early, so this result is not final."]
     chart = {
         "percentile": percentile,
         "limit_us": search.limit_us,
@@ -56,7 +67,9 @@ def write_page(files: Path, argv: list[str], search: Search, percentile: str, ru
     }
     settings = turns_page.settings_table(dict(zip(("first run", "first open loop"), runs.values())))
     title = f"Highest throughput with a {limit}"
-    turns_page.write_files(files, argv, [result, peak], notices, runs, settings, title=title, chart={"search": chart})
+    turns_page.write_files(
+        files, argv, [result, peak], notices(search, runs), runs, settings, title=title, chart={"search": chart}
+    )
 
 
 def drawn(search: Search, percentile: str) -> None:

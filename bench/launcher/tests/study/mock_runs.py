@@ -21,18 +21,32 @@ class MockRuns:
     summaries: list[dict] = field(default_factory=list)
     # May change a summary, or raise what would interrupt its run.
     on_run: Callable[[dict], object] = lambda _: None
+    # Whether the client finds the store of a run with these flags slow.
+    is_slow: Callable[[dict[str, str]], bool] = lambda _: False
 
     def study(self, name: str, *words: str) -> int:
         return OWN_FLAGS[name](["--studies", str(self.studies), "--bin-dir", str(self.programs), "--no-report", *words])
 
     def execute(self, execution: Execution) -> None:
-        summary = summary_of(label_of(execution._words))
+        given = label_of(execution._words)
+        summary = summary_of(given)
+        reduce_load(summary["flags"], given, self.is_slow(given))
         self.on_run(summary)
         self.summaries.append(summary)
         (execution._logs / "run").mkdir(exist_ok=True)
         (execution._logs / "run/summary.json").write_text(json.dumps(summary))
         (execution._logs / "latest").symlink_to("run")
         execution._exit_code = int(summary["verdict"] == "INVALID")
+
+
+def reduce_load(flags: dict[str, str], given: dict[str, str], is_slow: bool) -> None:
+    """Changes the reported `flags` as a client does that chooses its own load."""
+    batch_size = flags.pop("default-batch-size", "4" if is_slow else "2048")
+    if given.keys() & {"tasks", "batch-size", "window", "in-flight", "rate"}:
+        return
+    flags["default-load"] = "true"
+    if batch_size != "2048":
+        flags |= {"batch-size": batch_size, "reduced-load": "a slow store"}
 
 
 def summary_of(given: dict[str, str]) -> dict:

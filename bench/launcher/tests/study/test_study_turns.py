@@ -161,6 +161,14 @@ def test_compare_equalises_default_loads_and_has_a_chart(b: str, tasks: set, run
     assert f"B: {b}".replace("--", "- -") in (runs.studies / "compare/compare.svg").read_text()
 
 
+@pytest.mark.parametrize("slow_from_run", [0, 4])
+def test_compare_gives_both_sides_one_load_if_a_store_is_slow(slow_from_run: int, runs: MockRuns) -> None:
+    runs.is_slow = lambda given: given["threads"] == "1" and len(runs.summaries) >= slow_from_run
+    assert runs.study("compare", "--threads 2", "--threads 1", "--rounds", "2") == 0
+    counted = json.loads((runs.studies / "compare/page.json").read_text())["runs"]
+    assert {run["flags"]["batch-size"] for run in counted} == {"2048" if slow_from_run else "4"}
+
+
 def test_knee_offers_each_client_its_share_and_has_a_chart_and_a_table(runs: MockRuns) -> None:
     flags = ["--local", "--clients", "2", "--linger", "0", "--client-args", "--arrivals poisson --seed 3"]
     assert runs.study("knee", "--p99", "5.5ms", "--", *flags) == 0
@@ -214,6 +222,21 @@ def test_knee_outlasts_an_overload_but_no_other_fault(rule: str, goes_on: bool, 
     runs.on_run = overload
     assert runs.study("knee", "--p99", "1s", "--", "--hosts", "mock:1") == (0 if goes_on else 1)
     assert ("ended early" in (runs.studies / "knee/page.json").read_text()) != goes_on
+
+
+def test_knee_finds_the_rate_above_which_a_store_sheds_load(runs: MockRuns) -> None:
+    def shed(summary: dict) -> None:
+        share = 0.01 if summary["ops_per_sec"] > 4e5 else 0.0
+        findings = [{"rule": "unknown", "reason": "shed"}]
+        summary |= {"verdict": "INVALID", "reasons": ["shed"], "findings": findings, "failed_share": share}
+
+    runs.on_run = shed
+    assert runs.study("knee", "--p99", "1s", "--", "--hosts", "mock:1") == 0
+    page = json.loads((runs.studies / "knee/page.json").read_text())
+    assert 3.7e5 < page["runs"][page["search"]["best_run"]]["ops_per_sec"] <= 4e5
+    assert page["notices"][0].startswith("The run at the knee is INVALID")
+    turns.make(runs.studies / "knee")
+    assert "1.00 % failed" in (runs.studies / "knee/knee.svg").read_text()
 
 
 def test_the_closed_loop_gets_no_flag_of_an_open_one_from_anywhere(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-//! The keys of `summary.json` for which [`Summary`](super::summary::Summary) has no field. Users can build that struct, so it gets none.
+//! The keys of `summary.json` for which [`Summary`] has no field. Users can build that struct, so it gets none.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::busiest_threads::{BusiestThread, one_per_program};
+use super::series::Series;
 use super::server_cpu::ServerCpu;
+use super::store_name;
+use super::summary::Summary;
 use crate::measurement::latency::{Latencies, LatencyMicros};
 
 /// See the module. Files of older programs lack some of the fields.
@@ -21,6 +24,10 @@ pub struct SummaryExtension {
     /// The total latency of each kind of operation, by its name in a mix.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub latency_by_kind_us: BTreeMap<String, KindLatency>,
+    /// The share of the measured window's operations that another store has failed, if it has failed any in the run.
+    /// The other stages repeat their failed operations, so a share of the whole run would be too high.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) failed_share: Option<f64>,
     /// Only a merged summary has it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) server_cpu: Vec<ServerCpu>,
@@ -63,8 +70,18 @@ impl SummaryExtension {
         Self {
             busiest_threads: one_per_program(threads),
             latency_by_kind_us: Kind::ALL.into_iter().filter_map(of_kind).collect(),
-            server_cpu: Vec::new(),
-            launcher_keys: Map::new(),
+            ..Self::default()
+        }
+    }
+
+    /// Takes the share of failed operations from the seconds of the summary's run.
+    pub fn take_failures(&mut self, summary: &Summary, series: &Series) {
+        let has_failures = summary.errors + summary.unknown_ops > 0;
+        let rows = || series.rows.iter();
+        let failed: u64 = rows().map(|row| row.errors + row.trouble.unknown).sum();
+        let ended = failed + rows().map(|row| row.ops()).sum::<u64>();
+        if has_failures && ended > 0 && store_name::of(summary).is_some() {
+            self.failed_share = Some(failed as f64 / ended as f64);
         }
     }
 

@@ -35,6 +35,9 @@ pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut
 
 fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     operations(summary, lines);
+    if let Some(share) = extension.failed_share {
+        lines.add("failed", failures_in_words(share));
+    }
     if let Some(latency) = &summary.latency_us {
         lines.add("latency", percentiles(latency));
         own_queue(summary, lines);
@@ -53,6 +56,15 @@ fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     for cluster in cluster.filter(|cluster| cluster.has_retries()) {
         lines.add("cluster", cluster.retries_in_words());
     }
+}
+
+fn failures_in_words(share: f64) -> String {
+    if share == 0.0 {
+        return "none of the measured operations, but some before or after them".into();
+    }
+    // Rounded up, so that a failure never shows as 0 %.
+    let percent = (1e4 * share).ceil() / 100.0;
+    format!("{percent:.2} % of the measured operations; the other figures leave them out")
 }
 
 fn percentiles(latency: &LatencyMicros) -> String {

@@ -162,11 +162,9 @@ pub(super) fn unknown(facts: &Facts) -> Checked {
                  effect; unless an event ended a server, find out why connections were lost."
             );
         }
-        let answered: u64 = facts.accounts.iter().map(|it| it.answered.total()).sum();
         format!(
-            "Every operation must succeed, but {count} failed, which is {:.2} % of the run. It is unknown whether they took \
-             effect{}; look at the store's log.",
-            100.0 * unknown as f64 / (unknown + answered) as f64,
+            "Every operation must succeed, but {count} failed, and it is unknown whether they took effect{}; look at the \
+             store's log.",
             ExampleKind::Unknown.seen(facts)
         )
     });
