@@ -29,10 +29,10 @@ def line_of_the_manual(containing: str) -> list[str]:
 def test_the_manuals_recipe_ends_with_the_hot_functions_of_the_example(real: Launcher, tmp_path: Path) -> None:
     store = example(tmp_path)
     words = [store if word.endswith("store.toml") else word for word in line_of_the_manual("-cpuprofile")[1:]]
-    # The profile has a sample for each 10 ms of CPU time, and this count takes dozens of them.
+    # The profile has a sample for each 10 ms of CPU time. So many operations give dozens of samples.
     summary_of(real, *words, "--local", "--no-plots", "--records", "1000", *BY_COUNT, "--operations", "500000")
     command = [word.replace("logs/latest", str(real.latest)) for word in line_of_the_manual("go tool pprof")]
-    assert "main.serve" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    assert "main.readCommand" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
 def test_the_summary_and_the_report_show_the_threads_of_all_processes(real: Launcher, tmp_path: Path) -> None:

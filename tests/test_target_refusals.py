@@ -89,6 +89,8 @@ def test_memcached_has_a_login_and_keeps_a_record_after_an_oversized_put(tmp_pat
     (tmp_path / "users").write_text("me:sesame\n")
     with store(f"{MEMCACHED} -Y users", tmp_path) as address:
         assert "unauthenticated" in client(f"get k --target memcached://{address}", 1)
+        complaint = client(f"{SHORT} --target memcached://{address}", 1)
+        assert "USER:PASSWORD" in complaint and "The store must" not in complaint
         assert "authentication failure" in client(f"get k --target memcached://me:sesame2@{address}", 1)
         target, longest = f"--target memcached://me:sesame@{address}", "v" * (2**20 - 60)
         client(f"put k - {target}", stdin=longest)
@@ -103,6 +105,16 @@ def test_redis_says_why_it_refuses(flags: str, reason: str, tmp_path: Path) -> N
         assert f'refused: it answers "{reason}' in client(f"put k v {target}", 1)
         assert reason in client(f"{SHORT} {target} --output {tmp_path}/run", 1)
     assert not [file for file in (tmp_path / "run").iterdir() if b"sesame" in file.read_bytes()]
+
+
+def test_a_wrong_address_is_not_blamed_on_the_store(tmp_path: Path) -> None:
+    with store(REDIS, tmp_path) as primary:
+        monitors = [f"sentinel monitor {name} {primary.replace(':', ' ')} 1\n" for name in "ab"]
+        (tmp_path / "sentinel.conf").write_text("".join(monitors))
+        with store("redis-server sentinel.conf --sentinel --bind 127.0.0.1 --port {port}", tmp_path) as address:
+            for scheme, cure in (("redis", "name one of them"), ("rediss", "--tls-ca FILE")):
+                complaint = client(f"{SHORT} --target {scheme}://{address}", 1)
+                assert cure in complaint and "The store must" not in complaint
 
 
 def test_etcd_warns_and_says_why_it_refuses(tmp_path: Path) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from collections.abc import Iterator, Sequence
@@ -31,7 +32,7 @@ from bench.launcher.programs.names import CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.supervision.program import Program, again
 
 # The only placeholder that --server-args may have. Their other braces are plain text.
-RESULTS = "{results}"
+RESULTS_PLACEHOLDER = "{results}"
 STORE_MEMORY = "--store-memory-bytes"
 # A profile with a relative path, which is perf's default.
 _LOST_PROFILE = re.compile(r"\bperf record\b(?!.*(-o|--output)[ =]?['\"]?[/$])")
@@ -100,7 +101,7 @@ class DescribedStore(Deployment):
     def keeping_results(
         self, programs: Path, shells: list[Shell], sites: list[Site], run_dir: Path
     ) -> AbstractContextManager[list[Site]]:
-        if self.store.uses("results") or any(RESULTS in word for word in self.config.server_args):
+        if self.store.uses("results") or any(RESULTS_PLACEHOLDER in word for word in self.config.server_args):
             return store_results.kept(store_files.paths(self.store, programs), shells, sites, run_dir)
         if _LOST_PROFILE.search(" ".join(self.store.command)):
             warn("the profile will be removed with the store's directory: to keep it, give perf -o {results}/perf.data")
@@ -131,7 +132,7 @@ class DescribedStore(Deployment):
         """--server-args follow the store's command, except that --threads sets that placeholder."""
         site = sites[index]
         store = self.description_of(index)
-        given = [word.replace(RESULTS, site.store_results) for word in self.config.server_args]
+        given = [word.replace(RESULTS_PLACEHOLDER, site.store_results) for word in self.config.server_args]
         command = [*site.wrapper, site.binary, "run-store", *self.address_flags([hosts[index]])]
         command += ["--ready-secs", str(store.ready_secs), "--scratch", site.store_directory]
         command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv"]
@@ -186,10 +187,12 @@ class DescribedStore(Deployment):
 
 def _check_preloaded(node: Node, log: Path) -> None:
     """Raises a LaunchError if a server runs without a library of its LD_PRELOAD."""
-    # The supervisor reports a log that it could not write.
+    # If the log is missing, the supervisor has already reported that.
     text = log.read_text(encoding="utf-8", errors="replace") if log.is_file() else ""
-    if found := _NOT_PRELOADED.search(text):
-        raise LaunchError(
-            f"{node.label} runs without {found[1]} of LD_PRELOAD ({found[2]}). Write ./NAME for a library beside the "
-            "description, or the whole path of one that is installed on the nodes"
-        )
+    inherited = re.split("[ :]", os.environ.get("LD_PRELOAD", ""))
+    for library, cause in _NOT_PRELOADED.findall(text):
+        if library not in inherited:
+            raise LaunchError(
+                f"{node.label} runs without {library} of LD_PRELOAD ({cause}). Write ./NAME for a library beside the "
+                "description, or the whole path of one that is installed on the nodes"
+            )

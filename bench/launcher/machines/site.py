@@ -22,8 +22,8 @@ class Site:
     store_directory: str = ""  # on that machine, with another store's `files` and `data`
     peer_port: int | None = None  # a second port for that store
     store_results: str = ""  # on that machine, for that store's own result files
-    memory_mib: int | None = None  # that a known store may use there
-    open_files: int | None = None  # that a known store may have there
+    memory_mib: int | None = None  # the memory that a known store may use on that machine
+    open_files: int | None = None  # the limit of open files for a known store on that machine
 
 
 def endpoint(address: str, port: int) -> str:
@@ -32,7 +32,10 @@ def endpoint(address: str, port: int) -> str:
 
 
 def thread_flags(site: Site, flags: Sequence[str]) -> list[str]:
-    """The flag for the site's threads, unless the program's flags set them. Few --connections also limit them."""
+    """The flag for the site's threads, unless the program's flags set them.
+
+    A client with few --connections gets no flag either: it then has a thread for each connection.
+    """
     if site.threads is None or flag_value(flags, "--threads") is not None:
         return []
     connections = flag_value(flags, "--connections")

@@ -6,7 +6,6 @@ import os
 import re
 import shlex
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 from pathlib import Path
 
 from bench.launcher.common.errors import UsageError
@@ -21,7 +20,10 @@ _SHELLS = ("sh", "bash", "dash", "zsh")
 _SEPARATORS = re.compile(r"""[\s=:,;&|<>()'"`@]+""")
 _WORKING_DIRECTORY = re.compile(r"\$PWD/|\$\{PWD\}/|\$\(pwd\)/")
 # The directories in which a program looks for its code. It may take an installed version if one is missing.
-_SEARCH_PATH = re.compile(r"""(\b\w*PATH=|(?<!\S)(?:-cp|-classpath) )['"]?([^\s'";]+)""")
+_SEARCH_VARIABLE = r"\b(?:|LD_LIBRARY_|PYTHON|CLASS|NODE_|GEM_|LUA_C?)PATH="
+_SEARCH_PATH = re.compile(rf"""({_SEARCH_VARIABLE}|(?<!\S)(?:-cp|-classpath) )['"]?([^\s'";]+)""")
+# A script writes the file of such a redirection, so an old copy of it is not wanted.
+_OUTPUT = re.compile(r">>?\s*[^\s;&|]+")
 
 
 def split(command: str) -> list[str]:
@@ -46,9 +48,11 @@ def executable(words: Sequence[str]) -> list[str]:
 
 def _words_before_script(words: Sequence[str]) -> int:
     """A shell on the node reads the script, and the words after it."""
-    for place, (word, following) in enumerate(pairwise(words)):
-        if os.path.basename(word) in _SHELLS and _SCRIPT_FLAG.fullmatch(following):
-            return place + 2
+    is_after_shell = False
+    for place, word in enumerate(words):
+        if is_after_shell and _SCRIPT_FLAG.fullmatch(word):
+            return place + 1
+        is_after_shell = os.path.basename(word) in _SHELLS or (is_after_shell and word.startswith("-"))
     return len(words)
 
 
@@ -61,12 +65,16 @@ def named_files(words: Sequence[str], directory: Path, listed: Sequence[str]) ->
 
     The user's `listed` files decide about a directory that they are in. Raises a UsageError for a file outside.
     """
-    words = [_WORKING_DIRECTORY.sub("./", word) for word in words]
+    own = _words_before_script(words)
+    script = [_OUTPUT.sub("", word) for word in words[own:]]
+    words = [_WORKING_DIRECTORY.sub("./", word) for word in (*words[:own], *script)]
     names = [name for word in words for name in _possible_names(word) if os.path.isfile(directory / name)]
     for name in _searched(" ".join(words), directory):
         if not any(Path(each).is_relative_to(name) for each in listed):
             names.append(name)
     relative = [os.path.normpath(name) for name in names if not os.path.isabs(name)]
+    if any(re.search(r"\bcd\s", word) for word in script):  # its paths then begin in another directory
+        relative = [name for name in relative if ".." not in Path(name).parts]
     for name in relative:
         check_inside(name)
     return list(dict.fromkeys(relative))

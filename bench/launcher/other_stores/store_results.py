@@ -34,9 +34,10 @@ def kept(files: dict[str, Path], shells: list[Shell], sites: list[Site], run_dir
     """
     site_of = dict(zip(shells, sites))
     servers = [shell for shell in shells if shell.node.role == "server"]
+    # Also on this machine: the path of the logs may have blanks, which a script in the command would split.
     scratch = f"{temp_directory.path()}/batchkv-results-{secrets.token_hex(8)}"
     here = {shell: run_dir / f"store-{shell.node.name}" for shell in servers}
-    there = {shell: preflight.node_scratch(scratch, shell.node) for shell in servers if shell.node.host}
+    there = {shell: preflight.node_scratch(scratch, shell.node) for shell in servers}
 
     def copy_back(shell: Shell) -> None:
         _copy_back(shell, there[shell], here[shell])
@@ -47,7 +48,7 @@ def kept(files: dict[str, Path], shells: list[Shell], sites: list[Site], run_dir
         with temp_directory.advising(temp_directory.cure()):
             on_all(list(there), lambda shell: shell.run(scripts.make_directory(there[shell])))
         yield [
-            replace(site, store_results=there.get(shell, str(here[shell]))) if shell in here else site
+            replace(site, store_results=there[shell]) if shell in here else site
             for shell, site in site_of.items()
         ]
     finally:
@@ -55,7 +56,7 @@ def kept(files: dict[str, Path], shells: list[Shell], sites: list[Site], run_dir
         failed = {shell: error for shell, error in zip(there, errors) if error}
         for shell, error in failed.items():
             warn(f"{error}\nIts {{results}} were not copied back; they remain on that node in {there[shell]}")
-        _announce([here[shell] for shell in servers if shell not in failed])
+        _announce_or_remove([here[shell] for shell in servers if shell not in failed])
 
 
 def _symbols_directory(results: Path, site: Site) -> Path:
@@ -63,7 +64,7 @@ def _symbols_directory(results: Path, site: Site) -> Path:
 
 
 def _keep_programs(files: dict[str, Path], directories: list[Path]) -> None:
-    """Raises a LaunchError."""
+    """Copies the compiled programs among the store's files into each directory. Raises a LaunchError."""
     try:
         for directory in directories:
             directory.mkdir(parents=True)
@@ -94,6 +95,17 @@ def _is_compiled(path: Path) -> bool:
 
 def _copy_back(shell: Shell, there: str, here: Path) -> None:
     """Raises a LaunchError, and then leaves the files on the node."""
+    if shell.node.host:
+        _fetch(shell, there, here)
+    else:
+        try:
+            shutil.copytree(there, here, symlinks=True, dirs_exist_ok=True, copy_function=shutil.move)
+        except OSError as error:
+            raise LaunchError(f"{shell.node.label}: {error}") from None
+    shell.run(scripts.remove_scratch(there))
+
+
+def _fetch(shell: Shell, there: str, here: Path) -> None:
     (usage,) = scripts.parse_output(shell.run(scripts.ask_programs([("du", "-smL", "--apparent-size", there)])))
     mebibytes = int(usage.split()[0])
     if mebibytes > COPIED_MIB_MAX:
@@ -102,10 +114,9 @@ def _copy_back(shell: Shell, there: str, here: Path) -> None:
             "fetch the files with scp, or let the store write less"
         )
     unpack(shell.run(scripts.send_directory(there), timeout_secs=COPY_SECS), here)
-    shell.run(scripts.remove_scratch(there))
 
 
-def _announce(directories: list[Path]) -> None:
+def _announce_or_remove(directories: list[Path]) -> None:
     filled = []
     for directory in directories:
         if any(path.name != SYMBOLS for path in directory.iterdir()):

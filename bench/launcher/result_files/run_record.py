@@ -60,7 +60,7 @@ class Record:
     # The outcome of each --event.
     outcomes: list[Outcome] = field(default_factory=list)
     # By the name of each node, for the summary.
-    hardware: dict[str, object] = field(default_factory=dict)
+    hardware: dict[str, dict[str, object]] = field(default_factory=dict)
     # Of --store, for the summary: its name, its command, its digest, and the first server's command.
     store: dict[str, object] | None = None
     # The servers' flags that the user gave, for the summary.

@@ -129,10 +129,6 @@ impl StoreAccess {
 
     /// Connects to the first server of the address that answers.
     async fn open_first<P: StoreProtocol>(&self) -> Result<StoreConnection<P>, Fault> {
-        if self.endpoint.has_tls == self.credentials.is_plain() {
-            let cure = "TLS needs both the scheme with an s, like rediss://, and the authority of the store's certificate, --tls-ca FILE";
-            return Err(Fault::new(cure));
-        }
         let protocol = P::new(&self.options.effective()).map_err(Fault::new)?;
         let mut opened = Err(Fault::new("its address is empty"));
         for host in &self.endpoint.hosts {
@@ -235,6 +231,10 @@ impl StoreAccess {
     }
 
     pub(crate) async fn connect(&self, host: &str) -> Result<StoreStream, Fault> {
+        if self.endpoint.has_tls == self.credentials.is_plain() {
+            let cure = "TLS needs both the scheme with an s, like rediss://, and the authority of the store's certificate, --tls-ca FILE";
+            return Err(Fault::new(cure));
+        }
         let socket = TcpStream::connect(host).await;
         let socket = socket.map_err(|error| {
             let cure = "start the store, or correct the address";
@@ -267,13 +267,12 @@ impl<P: StoreProtocol> Opener<P> for StoreAccess {
 
 /// The store had answered a get before it received this optional command, and no longer does.
 fn stopped_by(command: &str, fault: &Fault, options: &Options) -> Fault {
-    let first_cause = fault.to_string();
-    let first_cause = first_cause.split([';', ',']).next().unwrap_or_default();
     Fault::breach(format!(
         "The store must survive a command that it does not know.\n  \
          sent   the optional command {command}\n  \
          due    its reply, or an error\n  \
-         came   neither; then, on a new connection: {first_cause}\n  \
+         came   neither, and a get on a new connection failed\n  \
+         error  {fault}\n  \
          cause  Usually an unknown command, or its number of words, ends the server or blocks it.\n\
          To get a figure anyway, run with: --target-options {}",
         options.with(&[MINIMAL])

@@ -154,14 +154,14 @@ async fn relay<P: StoreProtocol>(
         }
         relay.leave_unsettled(&fault);
         if !has_answered {
-            // A store may close each connection at once.
+            // Without a pause, a store that closes each connection at once would make this loop spin.
             sleep_until(connected + REOPEN_PAUSE).await;
         }
         if fails_over {
             relay.resume(access.reopen().await?);
             continue;
         }
-        // The loss says more than the failure to connect, which follows from it.
+        // The user needs the first fault, which has also caused a failure to connect again.
         relay.resume(access.open().await.or(Err(fault))?);
         let idle_closes = u64::from(was_idle);
         target.idle_closes.fetch_add(idle_closes, Ordering::Relaxed);

@@ -36,6 +36,8 @@ pub struct Fault {
     /// Whether the store may go on with another server.
     pub(crate) is_loss: bool,
     is_breach: bool,
+    /// Whether the store wants a login that the address lacks, or refuses the given one.
+    pub(crate) is_of_login: bool,
 }
 
 impl Fault {
@@ -52,11 +54,19 @@ impl Fault {
         }
     }
 
+    pub(crate) fn of_login(text: String) -> Self {
+        Self {
+            is_of_login: true,
+            ..Self::new(text)
+        }
+    }
+
     pub(crate) fn new(text: impl Into<String>) -> Self {
         Self {
             text: text.into(),
             is_loss: false,
             is_breach: false,
+            is_of_login: false,
         }
     }
 

@@ -13,7 +13,6 @@ use crate::command::config::Config;
 use crate::load::buffer::{Buffer, FillOutcome, ask, ask_one, ask_plain};
 use crate::load::pacing::Open;
 use crate::load::step::{Step, StepKind, wire_key};
-use crate::load::survey;
 use crate::load::worker::Worker;
 use crate::load::worker_stats::Stage;
 
@@ -44,7 +43,7 @@ pub(crate) enum Source {
     Run(Rc<RefCell<Run>>),
     /// Gets of this kind, of records that the worker's tasks divide among them; ends.
     Gets(StepKind, Rc<RefCell<IntoIter<u64>>>),
-    /// Gets and puts outside the workload, for the closing part or the trial of a load; ends.
+    /// Gets and puts outside the workload, for the closing part or the trial of a load. Their number is fixed.
     Mixed(MixedSteps),
 }
 
@@ -107,8 +106,7 @@ impl Source {
         }
     }
 
-    /// One batch for each server, with the workload's share of writes. It neither adds nor removes records, and the workload's
-    /// streams stay untouched.
+    /// One batch for each server, with the workload's share of writes. The workload's streams stay untouched.
     pub(crate) fn trial(config: &Config, task: u32, batch_size: usize) -> Self {
         let client = config.member.client.into();
         let mut random = Random::new(&[
@@ -118,15 +116,17 @@ impl Source {
             TRIAL_STREAM + batch_size as u64,
         ]);
         let operations = batch_size * config.hosts.len();
-        let write_share = 1.0 - config.spec.mix().share(Kind::Read);
+        let share = |kind| config.spec.mix().share(kind);
+        // Without loading, a put in place of a delete or an insert could create a record that the workload never writes.
+        let put_share = if config.load {
+            1.0 - share(Kind::Read)
+        } else {
+            share(Kind::Update) + share(Kind::ReadModifyWrite) + share(Kind::CompareAndSet)
+        };
         let records = (0..operations).map(|_| random.below(config.spec.records()));
         Self::Mixed(MixedSteps {
             records: records.collect(),
-            put_share: if survey::overwrites_records(config) {
-                write_share
-            } else {
-                0.0
-            },
+            put_share,
             random,
             operations,
             batch_size,

@@ -192,7 +192,7 @@ impl Task {
     /// Asks for operations that are due at `now` until a server's buffer is full.
     fn fill(&mut self, now: Instant) -> FillOutcome {
         let worker = Rc::clone(&self.worker);
-        if let Some(ramp) = &self.ramp {
+        if let Some(ramp) = &mut self.ramp {
             self.full_steps = ramp.steps(worker.stats.borrow().ended, now);
         }
         match &mut self.source {

@@ -1,6 +1,7 @@
 //! A worker's tasks, and how each stage of a run starts them.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::iter::StepBy;
 use std::mem;
 use std::ops::Range;
@@ -35,6 +36,8 @@ const READ_BACK_MAX: usize = 1 << 16;
 const FRUITLESS_ROUNDS_MAX: u32 = 10;
 /// Each such round lengthens the pause before the next one by this time.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
+/// A round repeats this many steps, and four more for each success of the round before. So a broken store fails soon.
+const ROUND_STEPS_MIN: usize = 1024;
 
 pub(super) struct TaskSet {
     config: Config,
@@ -45,6 +48,8 @@ pub(super) struct TaskSet {
     sources: Vec<Source>,
     /// The worker's count of ended operations at which the current step is done; `None` in the workload.
     planned_end: Option<u64>,
+    /// The failed steps that wait for a later round.
+    failed_steps: VecDeque<Step>,
     /// The number of steps that the last round has repeated, and the rounds in a row in which all failed again.
     repeated_steps: usize,
     fruitless_rounds: u32,
@@ -59,6 +64,7 @@ impl TaskSet {
             running: JoinSet::new(),
             sources: Vec::new(),
             planned_end: None,
+            failed_steps: VecDeque::new(),
             repeated_steps: 0,
             fruitless_rounds: 0,
         }
@@ -90,58 +96,68 @@ impl TaskSet {
 
     /// Call it when all tasks have ended. Returns whether the step goes on, to repeat operations that have failed.
     pub(super) fn repeat_failed_steps(&mut self) -> bool {
-        let failed = self.worker.failed_steps.take();
-        let is_fruitless = failed.len() == mem::take(&mut self.repeated_steps);
+        let failed_again = self.worker.failed_steps.take();
+        let repeated = mem::take(&mut self.repeated_steps);
+        let successes = repeated.saturating_sub(failed_again.len());
+        let is_fruitless = repeated > 0 && successes == 0;
         self.fruitless_rounds = if is_fruitless {
             self.fruitless_rounds + 1
         } else {
             0
         };
+        self.failed_steps.extend(failed_again);
         self.planned_end = None;
-        if failed.is_empty() || self.worker.is_stopping() {
-            self.fruitless_rounds = 0;
+        if self.failed_steps.is_empty() || self.worker.is_stopping() {
+            self.failed_steps.clear();
             return false;
         }
         if self.fruitless_rounds == FRUITLESS_ROUNDS_MAX {
+            let failed = Vec::from(mem::take(&mut self.failed_steps));
             self.give_up(&failed);
             return false;
         }
-        self.repeated_steps = failed.len();
-        let pause = ROUND_PAUSE * self.fruitless_rounds;
+        self.planned_end = Some(self.worker.stats.borrow().ended + self.failed_steps.len() as u64);
+        self.repeated_steps = self.failed_steps.len().min(ROUND_STEPS_MIN + 4 * successes);
+        let steps: Vec<Step> = self.failed_steps.drain(..self.repeated_steps).collect();
+        self.repeat(&steps, ROUND_PAUSE * self.fruitless_rounds);
+        true
+    }
+
+    fn repeat(&mut self, steps: &[Step], pause: Duration) {
         for kind in [
             StepKind::Load,
             StepKind::SurveyGet,
             StepKind::Get,
             StepKind::CounterGet,
         ] {
-            let records = failed
-                .iter()
-                .filter(|step| step.is(kind))
-                .map(|step| step.record());
-            let source = Source::gets(kind, records.collect());
-            self.plan(&source);
-            let number = self.worker.index() as u32;
-            let task = self.task(number, source, Pacing::Closed, Extent::Unlimited);
-            self.running.spawn_local(async move {
-                if !pause.is_zero() {
-                    sleep(pause).await;
-                }
-                task.run().await;
-            });
+            let of_kind = steps.iter().filter(|step| step.is(kind));
+            let source = Source::gets(kind, of_kind.map(|step| step.record()).collect());
+            if source.left() == Some(0) {
+                continue;
+            }
+            for number in self.numbers(self.config.loading_tasks) {
+                let task = self.task(number, source.clone(), Pacing::Closed, Extent::Unlimited);
+                self.running.spawn_local(async move {
+                    if !pause.is_zero() {
+                        sleep(pause).await;
+                    }
+                    task.run().await;
+                });
+            }
         }
-        true
     }
 
     fn give_up(&self, failed: &[Step]) {
         if failed[0].is(StepKind::SurveyGet) {
             let found = &mut self.worker.stats.borrow_mut().user_records;
-            return failed
-                .iter()
-                .for_each(|step| found.add_unread(step.record()));
+            for step in failed {
+                found.add_unread(step.record());
+            }
+            return;
         }
         let server = self.worker.owner(failed[0].partition());
         let why = format!(
-            "{} failed {FRUITLESS_ROUNDS_MAX} times in a row, among them {}: {}",
+            "{} failed, and {FRUITLESS_ROUNDS_MAX} rounds of repetitions had no success; among them is {}: {}",
             counted(failed.len(), "record"),
             self.worker.record_text(failed[0].record()),
             self.worker.store_refusal(server).unwrap_or_default(),

@@ -99,7 +99,9 @@ pub(crate) fn results(
         .snapshots
         .busiest_threads(config.member.client as usize);
     let mut extension = SummaryExtension::new(threads, &latencies);
-    extension.take_failures(&results.summary, &results.series);
+    if config.has_targets() && results.summary.errors + results.summary.unknown_ops > 0 {
+        extension.take_failures(&results.series);
+    }
     Ok((results, extension))
 }
 

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use batchkv_workload::Kind;
 
-use super::{Run, progress};
+use super::Run;
+use super::progress::Activity;
 use crate::client_barrier::barrier::{Barrier, BarrierPoint, READ_BACK_TIME};
 use crate::load::control::Command;
 
@@ -24,8 +25,12 @@ impl Run {
         if self.is_ending() || !self.config.verify {
             return;
         }
-        self.progress
-            .begin(if self.config.audit { "audit" } else { "reread" });
+        let activity = if self.config.audit {
+            Activity::Audit
+        } else {
+            Activity::Reread
+        };
+        self.progress.begin(activity, Instant::now());
         self.command(Command::ReadBack);
         self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
     }
@@ -35,7 +40,7 @@ impl Run {
         if self.is_ending() {
             return;
         }
-        self.progress.begin(progress::CLOSING);
+        self.progress.begin(Activity::Closing, Instant::now());
         self.closing_round(0, CLOSING_TIME).await;
         self.meet(BarrierPoint::CLOSED).await;
     }
@@ -52,7 +57,7 @@ impl Run {
         if !(overwrites && config.verify && config.levels.is_linearizable()) {
             return;
         }
-        self.progress.begin(progress::CLOSING);
+        self.progress.begin(Activity::Closing, Instant::now());
         for round in 0..SHORT_CLOSING_ROUNDS {
             // Two rounds let each worker read after the writes of the others.
             let is_late = round >= 2 && self.progress.began().elapsed() > SHORT_CLOSING_TIME;

@@ -1,6 +1,7 @@
 //! The first stage of a run: workers start and connect, and the load is fitted to the servers that they find.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use anyhow::{Context, bail};
 use batchkv_workload::{Kind, Presence};
@@ -34,7 +35,7 @@ impl Run {
         self.intervals = IntervalAggregator::of(&config);
         self.exposition().connections = 0;
         self.done = 0;
-        self.progress = Progress::new();
+        self.progress = Progress::new(Instant::now());
         self.outcome.roster = roster;
         self.config = config;
         Ok(())

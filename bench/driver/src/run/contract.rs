@@ -40,8 +40,8 @@ impl Run {
         let config = Arc::clone(&self.config);
         if config.started_store.is_some() {
             // All shards run the same program.
-            if config.member.client == 0 {
-                self.try_contract(&config.targets[0]).await?;
+            if let Some(target) = config.targets.first().filter(|_| config.member.client == 0) {
+                self.try_contract(target).await?;
             }
             self.await_clients().await?;
         }
@@ -50,9 +50,10 @@ impl Run {
             if let Some(breach) = checked.as_ref().err().filter(|it| it.is_breach()) {
                 bail!(ContractBreach::new(target, breach.to_string()));
             }
-            if checked.is_err()
+            if let Err(fault) = &checked
                 && let Some(text) = self.diagnosis(target, Occasion::Trouble).await
             {
+                let text = format!("{text}\nThe run's own connection had failed first: {fault}");
                 bail!(ContractBreach::new(target, text));
             }
             for warning in checked.with_context(|| format!("{target} cannot be measured"))? {
@@ -135,8 +136,8 @@ impl Run {
             return self.explain_trouble().await;
         }
         for target in &Arc::clone(&self.config).targets {
-            // The run was correct, so only a wrong order counts.
-            let _other_breach = self.diagnosis(target, Occasion::AfterRun).await;
+            // `diagnosis` puts a wrong order into the outcome. The run was correct, so no other breach matters.
+            self.diagnosis(target, Occasion::AfterRun).await;
         }
     }
 }

@@ -1,12 +1,14 @@
 //! Fits the default load to another store's speed, so that the run ends soon after its window.
 //!
 //! Before the warm-up, each task sends one batch, and then larger ones. A store that answers the usual load within [`DRAIN_TIME_MAX`]
-//! keeps it. Only a round that really took longer reduces the load. All clients use the time of the slowest, so they decide alike.
+//! keeps it. Only a round that really took longer reduces the load. If it surprises, it is repeated, because a store may pause once.
+//! All clients use the time of the slowest, so they decide alike.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Run;
+use super::progress::Activity;
 use crate::command::load_size::{Reduction, batch_size_min};
 use crate::load::control::Command;
 use crate::terminal::{grouped, say};
@@ -14,7 +16,7 @@ use crate::terminal::{grouped, say};
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
 /// The time that a reduced load should need. Answers that arrive in larger lumps would make the seconds uneven.
 const REDUCED_DRAIN_TIME: Duration = Duration::from_millis(500);
-/// A round is at most so many times as large as the one before, whose few operations may have lacked the slow ones.
+/// A round grows by at most this factor, because a small round may have missed the store's slow operations.
 const GROWTH_MAX: usize = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,17 +52,17 @@ impl Run {
             return Some(());
         }
         let mut tried = least;
+        let mut expected = Duration::ZERO;
         loop {
-            let began = Instant::now();
-            self.progress.begin("trial");
-            self.command(Command::TryLoad(tried));
-            self.all_done(None).await;
-            let took_micros = self
-                .greatest_of_clients(began.elapsed().as_micros() as u64)
-                .await?;
-            let took = Duration::from_micros(took_micros);
+            let mut took = self.trial_round(tried).await?;
+            if took > DRAIN_TIME_MAX && took > 2 * expected {
+                took = took.min(self.trial_round(tried).await?);
+            }
             match decide(tried, took, least, usual) {
-                Decision::Try(next) => tried = next,
+                Decision::Try(next) => {
+                    expected = DRAIN_TIME_MAX.min(took * (next / tried) as u32);
+                    tried = next;
+                }
                 Decision::Keep => return Some(()),
                 Decision::Reduce(batch_size) => {
                     self.reduce_batches(batch_size);
@@ -74,6 +76,18 @@ impl Run {
                 }
             }
         }
+    }
+
+    /// The time that the slowest client needs for batches of this size.
+    async fn trial_round(&mut self, batch_size: usize) -> Option<Duration> {
+        let began = Instant::now();
+        self.progress.begin(Activity::Trial, began);
+        self.command(Command::TryLoad(batch_size));
+        self.all_done(None).await;
+        let micros = began.elapsed().as_micros() as u64;
+        self.greatest_of_clients(micros)
+            .await
+            .map(Duration::from_micros)
     }
 
     fn reduce_batches(&mut self, batch_size: usize) {

@@ -45,7 +45,7 @@ use crate::observation::sampling::ResourceSampling;
 use crate::run::build_results::results;
 use crate::run::end_signals::EndSignals;
 use crate::run::interval_aggregator::IntervalAggregator;
-use crate::run::progress::Progress;
+use crate::run::progress::{Activity, Progress};
 use crate::run::run_outcome::RunOutcome;
 use crate::terminal::{counted, grouped, say};
 
@@ -182,7 +182,7 @@ impl Run {
             has_aborted: false,
             lost_servers: HashSet::new(),
             last_answer: Instant::now(),
-            progress: Progress::new(),
+            progress: Progress::new(Instant::now()),
             store_errors: HashSet::new(),
             has_stalled: false,
             has_diagnosis: false,
@@ -198,7 +198,7 @@ impl Run {
     async fn stages(&mut self) -> Option<Instant> {
         if !self.config.cache && !self.is_ending() {
             let begin = Instant::now();
-            self.progress.begin(progress::LOAD);
+            self.progress.begin(Activity::Load, Instant::now());
             self.command(Command::Load);
             self.all_done(None).await;
             if self.config.load && !self.is_ending() {
@@ -211,14 +211,14 @@ impl Run {
         }
         self.meet(BarrierPoint::LOADED).await?;
         self.fit_load_to_store().await?;
-        self.progress.begin(progress::WORKLOAD);
+        self.progress.begin(Activity::Workload, Instant::now());
         self.command(Command::Run);
         let warm = Instant::now() + Duration::from_secs(self.config.warmup_secs);
         self.wait_until(warm).await;
         if self.config.operations.is_some() {
-            self.progress.begin("draining");
+            self.progress.begin(Activity::Draining, Instant::now());
             self.all_done(Some(warm + self.drain_time())).await;
-            self.progress.begin(progress::WORKLOAD);
+            self.progress.begin(Activity::Workload, Instant::now());
         }
         let Some(start) = self.meet(BarrierPoint::WARMED_UP).await else {
             self.command(Command::Stop);
@@ -257,7 +257,7 @@ impl Run {
         self.outcome.snapshots.start_probes(&self.config);
         self.wait_until(end).await;
         self.outcome.snapshots.look(true).await;
-        self.progress.begin("draining");
+        self.progress.begin(Activity::Draining, Instant::now());
         self.window_done(end).await;
         self.meet(BarrierPoint::STOPPED).await;
     }

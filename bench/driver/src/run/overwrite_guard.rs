@@ -3,12 +3,14 @@
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::thread;
+use std::time::Instant;
 
 use anyhow::{Context, bail};
 use nix::unistd::{getpgrp, tcgetpgrp};
 use tokio::sync::oneshot;
 
-use super::{Run, progress};
+use super::Run;
+use super::progress::Activity;
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
 use crate::load::control::Command;
@@ -37,7 +39,7 @@ impl Run {
         if self.config.overwrite == Overwrite::Always {
             return Ok(());
         }
-        self.progress.begin(progress::SURVEY);
+        self.progress.begin(Activity::Survey, Instant::now());
         self.command(Command::Survey);
         self.all_done(None).await;
         let Some(finding) = self.finding().filter(|_| !self.is_ending()) else {

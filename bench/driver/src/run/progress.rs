@@ -16,17 +16,24 @@ const LOADING_SECS_MAX: f64 = 60.0;
 /// A load that needs longer for its answers gets a hint.
 const DRAINING_SECS_MAX: f64 = 10.0;
 
-pub(super) const SURVEY: &str = "survey";
-/// It ends by the clock, so its planned operations say nothing about its length.
-pub(super) const CLOSING: &str = "closing";
-/// These two have their own line for each second.
-pub(super) const LOAD: &str = "load";
-pub(super) const WORKLOAD: &str = "workload";
+/// The steps of a run, as the lines name them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Activity {
+    Survey,
+    Load,
+    Trial,
+    Workload,
+    Draining,
+    Audit,
+    Reread,
+    /// It ends by the clock, so its planned operations say nothing about its length.
+    Closing,
+}
 
 /// The progress of all workers in the current step.
 #[derive(Debug)]
 pub(super) struct Progress {
-    step: &'static str,
+    step: Activity,
     began: Instant,
     shown: Instant,
     /// By worker: its ended operations in the whole run, and those that it still waits for.
@@ -40,11 +47,11 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
-            step: WORKLOAD,
-            began: Instant::now(),
-            shown: Instant::now(),
+            step: Activity::Workload,
+            began: now,
+            shown: now,
             workers: Vec::new(),
             ended_before: 0,
             earlier_ops_per_sec: 0.0,
@@ -53,11 +60,11 @@ impl Progress {
         }
     }
 
-    pub(super) fn begin(&mut self, step: &'static str) {
+    pub(super) fn begin(&mut self, step: Activity, now: Instant) {
         let ended = self.ended();
-        self.earlier_ops_per_sec = ended as f64 / self.began.elapsed().as_secs_f64();
+        self.earlier_ops_per_sec = ended as f64 / (now - self.began).as_secs_f64();
         self.step = step;
-        self.began = Instant::now();
+        self.began = now;
         self.shown = self.began;
         self.ended_before += ended;
     }
@@ -70,7 +77,7 @@ impl Progress {
 
     /// Whether the run has not reached its workload, or the trial of its load.
     pub(super) fn is_loading(&self) -> bool {
-        matches!(self.step, SURVEY | LOAD)
+        matches!(self.step, Activity::Survey | Activity::Load)
     }
 
     pub(super) fn began(&self) -> Instant {
@@ -87,7 +94,7 @@ impl Progress {
         self.workers
             .resize(config.threads.max(self.workers.len()), (0, 0));
         self.workers[report.worker] = (report.ended, report.left);
-        // The reports of all workers come at about the same time, so one worker's are enough to look at the sum.
+        // All workers report at about the same time, so only the reports of worker 0 can cause a line.
         if report.worker > 0 || now < self.began + ESTIMATE_TIME {
             return None;
         }
@@ -97,16 +104,18 @@ impl Progress {
         if let Some(hint) = self.hint(config, ended as f64 / secs) {
             return Some(hint);
         }
-        if matches!(self.step, LOAD | WORKLOAD) || now < self.shown + LINE_PAUSE {
+        // Loading and the workload have their own line for each second.
+        if matches!(self.step, Activity::Load | Activity::Workload) || now < self.shown + LINE_PAUSE
+        {
             return None;
         }
         self.shown = now;
-        let step = self.step;
+        let step = format!("{:?}", self.step).to_lowercase();
         let line = format!(
             "{step:<8} {secs:>4.0} s  {:>14} operations done",
             grouped(ended)
         );
-        if step == CLOSING {
+        if self.step == Activity::Closing {
             return Some(line);
         }
         Some(format!("{line}, about {} left", grouped(left)))
@@ -123,7 +132,7 @@ impl Progress {
         } else {
             self.earlier_ops_per_sec
         };
-        if self.step == WORKLOAD && ops_per_sec > 0.0 && !self.has_hinted_at_load {
+        if self.step == Activity::Workload && ops_per_sec > 0.0 && !self.has_hinted_at_load {
             // Later, a fault of the store would lower the mean rate.
             self.has_hinted_at_load = true;
             return load_hint(config, ops_per_sec);
@@ -132,7 +141,7 @@ impl Progress {
     }
 }
 
-fn records_hint(config: &Config, step: &str, ops_per_sec: f64) -> Option<String> {
+fn records_hint(config: &Config, step: Activity, ops_per_sec: f64) -> Option<String> {
     let records_per_sec = ops_per_sec * f64::from(config.member.clients);
     let secs = config.spec.records() as f64 / records_per_sec;
     if !config.load || secs <= LOADING_SECS_MAX {
@@ -140,7 +149,11 @@ fn records_hint(config: &Config, step: &str, ops_per_sec: f64) -> Option<String>
     }
     let fitting = (records_per_sec * LOADING_SECS_MAX / 6.0).max(1.0);
     let records = 10_u64.pow(fitting.log10() as u32);
-    let at_least = if step == SURVEY { "at least" } else { "about" };
+    let at_least = if step == Activity::Survey {
+        "at least"
+    } else {
+        "about"
+    };
     Some(format!(
         "hint: at {} operations per second, loading {} records takes {at_least} {}. For a quick run, use --records {records}",
         grouped(records_per_sec.ceil() as u64),
@@ -188,12 +201,12 @@ mod tests {
     use crate::command::args::Args;
 
     /// The lines of a step that ends 100 operations per second, for 5 s.
-    fn lines(flags: &str, step: &'static str) -> Vec<String> {
+    fn lines(flags: &str, step: Activity) -> Vec<String> {
         let words = format!("batchkv-client --threads 1 {flags}");
         let config = Config::new(&Args::parse_from(words.split_whitespace()).run).unwrap();
-        let mut progress = Progress::new();
-        progress.begin(step);
-        let began = progress.began();
+        let began = Instant::now();
+        let mut progress = Progress::new(began);
+        progress.begin(step, began);
         let take = |secs: u64| {
             let now = began + Duration::from_secs(secs);
             let report = WorkerProgress {
@@ -210,7 +223,7 @@ mod tests {
     #[test]
     fn a_long_step_shows_its_progress_every_2_s() {
         assert_eq!(
-            lines("", "audit"),
+            lines("", Activity::Audit),
             [
                 "audit       2 s             200 operations done, about 800 left",
                 "audit       4 s             400 operations done, about 600 left"
@@ -220,19 +233,19 @@ mod tests {
 
     #[test]
     fn only_slow_loading_gets_a_hint_at_fewer_records() {
-        let [hint] = &lines("", LOAD)[..] else {
+        let [hint] = &lines("", Activity::Load)[..] else {
             panic!()
         };
         assert!(
             hint.contains("about 2 hours") && hint.ends_with("--records 1000"),
             "{hint}"
         );
-        assert!(lines("--records 500", LOAD).is_empty());
+        assert!(lines("--records 500", Activity::Load).is_empty());
     }
 
     #[test]
     fn only_a_given_load_that_drains_slowly_gets_a_hint() {
-        let [hint] = &lines("--tasks 8 --batch-size 2048", WORKLOAD)[..] else {
+        let [hint] = &lines("--tasks 8 --batch-size 2048", Activity::Workload)[..] else {
             panic!()
         };
         assert!(
@@ -246,7 +259,7 @@ mod tests {
             "--in-flight 50",
             "--rate 100",
         ] {
-            assert!(lines(flags, WORKLOAD).is_empty(), "{flags}");
+            assert!(lines(flags, Activity::Workload).is_empty(), "{flags}");
         }
     }
 }

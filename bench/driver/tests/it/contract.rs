@@ -119,7 +119,7 @@ fn a_breach_without_a_cure_says_so() {
                 &format!("{QUICK} {started}"),
             );
             assert_eq!(code, 1, "{text}");
-            assert_has(&text, &[words, "No flag does without that rule"]);
+            assert_has(&text, &[words, "No flag avoids this rule"]);
         }
     }
 }
@@ -152,7 +152,7 @@ fn a_store_of_one_connection_is_measured_with_one() {
 }
 
 #[test]
-fn a_reversed_pipeline_makes_the_run_invalid_whoever_has_started_the_store() {
+fn a_reversed_pipeline_makes_the_run_invalid_on_a_started_and_on_a_running_store() {
     for started in [STARTED, ""] {
         let store = UnfinishedStore::start(&[Flaw::ReversedPipeline]);
         let (code, text) = measure(&store, &format!("{QUICK} {started} --workload C"));
@@ -169,9 +169,24 @@ fn a_reversed_pipeline_makes_the_run_invalid_whoever_has_started_the_store() {
 }
 
 #[test]
+fn one_hang_up_during_the_trials_breaks_no_rule() {
+    for command in [14, 60] {
+        let store = UnfinishedStore::start(&[Flaw::HangsUpAt(command)]);
+        let (code, text) = measure(&store, &format!("{QUICK} {STARTED}"));
+        assert_eq!(code, 0, "{text}");
+    }
+}
+
+#[test]
 fn a_running_store_gets_its_diagnosis_after_a_failed_run() {
-    let (code, text) = measure(&UnfinishedStore::start(&[Flaw::DecodesText]), QUICK);
+    let store = UnfinishedStore::start(&[Flaw::DecodesText]);
+    let (code, text) = measure(&store, QUICK);
     assert_eq!(code, 1, "{text}");
+    assert_eq!(
+        store.records.lock().unwrap().len(),
+        200,
+        "a probe has left its key"
+    );
     assert_has(
         &text,
         &[

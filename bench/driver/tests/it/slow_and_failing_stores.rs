@@ -76,7 +76,7 @@ fn a_record_that_cannot_be_loaded_ends_the_run_with_its_key() {
     let (_, _, text) = invalid_run(Flaw::FailsKey("17"), "");
     assert!(
         text.contains(
-            "10 times in a row, among them record 17 (key '17'): it answers \"ERR bad sector\""
+            "had no success; among them is record 17 (key '17'): it answers \"ERR bad sector\""
         ),
         "{text}"
     );
@@ -87,6 +87,8 @@ fn a_store_may_close_idle_connections() {
     // The arrivals are 250 ms apart.
     let flags = "--records 20 --threads 1 --rate 4 --secs 1 --warmup-secs 0";
     let (_, text) = measure(&UnfinishedStore::start(&[Flaw::ClosesIdle]), flags);
+    // The verdict depends on timing: a command that meets the closing has an unknown outcome.
+    assert!(text.contains("\noperations "), "{text}");
     assert!(
         text.contains("idle connection") && !text.contains("it was lost"),
         "{text}"
@@ -146,6 +148,31 @@ fn a_fast_store_keeps_the_default_load_unless_its_values_are_long() {
             batch_size < 2048
         );
     }
+}
+
+#[test]
+#[ignore = "full tier"]
+fn one_pause_of_a_fast_store_does_not_reduce_the_default_load() {
+    let store = UnfinishedStore::start(&[Flaw::PausesOnce]);
+    let (code, text) = measure(
+        &store,
+        &format!("{STARTED} --records 1 --operations 10 --threads 1"),
+    );
+    assert_eq!(code, 0, "{text}");
+    assert!(!text.contains("reduced"), "{text}");
+}
+
+#[test]
+fn the_trial_of_the_load_sends_no_put_in_place_of_a_delete() {
+    let store = UnfinishedStore::start(&[]);
+    let flags = "--no-load --mix read=0.5,delete=0.5 --records 10 --operations 10 --threads 1";
+    let (code, text) = measure(&store, flags);
+    assert_eq!(code, 0, "{text}");
+    let log = store.log.lock().unwrap();
+    assert!(
+        log.iter()
+            .all(|(name, key)| name != "SET" || key.starts_with("batchkv-probe"))
+    );
 }
 
 #[test]

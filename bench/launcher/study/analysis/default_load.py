@@ -16,13 +16,26 @@ SETTINGS = ("tasks", "batch-size")
 STANDARD_BATCHES = ("--batch-size", older_programs.STANDARD_JOB["batch-size"])
 # Sets the batches of the default load, in place of the client's own trial of the store.
 BATCH_SIZE_FLAG = "--default-batch-size"
-# The end of the flags of a run that only shows which load its store needs.
+# Appended to a run's flags, these make it a probe: a short run that shows which load its store needs.
 PROBE = ("--secs", "1", "--warmup-secs", "0")
 
 
 def is_reduced(summary: Summary) -> bool:
     """Whether the default load has smaller batches because a store is slow."""
     return summary.get("flags", {}).get("reduced-load") == "a slow store"
+
+
+def has_small_batches(summary: Summary) -> bool:
+    """Whether the default load has smaller batches for any reason, such as long values."""
+    return "reduced-load" in summary.get("flags", {})
+
+
+def spread(operations: int, tasks: int, tried_batch_size: int) -> int:
+    """The batch size that gives these tasks about so many operations.
+
+    A read-modify-write needs batches of two, so the size is 1 only if a client has chosen that.
+    """
+    return max(operations // tasks, min(2, tried_batch_size))
 
 
 def batch_size(summary: Summary) -> int:

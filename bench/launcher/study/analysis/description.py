@@ -17,7 +17,9 @@ from plots import deployment
 from plots.summary import Summary
 
 # Fields that differ between honest repetitions, or repeat other fields.
-IGNORED = {"hosts", "client", "line", "fingerprint", "value-check", "server leader", "server version", "shards", "reduced-load"}
+IGNORED = {
+    "hosts", "client", "line", "fingerprint", "value-check", "server leader", "server version", "shards", "reduced-load",
+}  # fmt: skip
 # The values of settings that a summary omits.
 DEFAULTS = {"server-time": "false", "rate": "none", "in-flight": "none", "arrivals": "unused", "linger": "unused"}
 # A summary spells these otherwise than their flags do, so only their effect is checked.

@@ -146,18 +146,22 @@ def with_same_base(sides: dict[str, Side], common: list[str]) -> dict[str, Side]
 def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary]) -> list[str]:
     """The flags for one load, if the sides' clients chose different ones or may do so later; else none.
 
-    It is the larger load, which keeps both sides busy. If a store is slow, it is the smaller one.
+    It is the larger load, which keeps both sides busy. If a load is reduced, the sides get its operations in flight.
+    They still get the larger number of tasks, because each connection needs a task.
     """
     is_open = all(default_load.applies([*each.words, *common]) for each in sides.values())
     is_labelled = (LOAD | INDIRECT) & {*description.differing(sides["A"].label, sides["B"].label)}
     is_bounded = all({"in-flight", "rate"} & run["flags"].keys() for run in probes.values())
     if not is_open or is_bounded:
         return []
-    reduced = [run for run in probes.values() if default_load.is_reduced(run)]
+    reduced = [run for run in probes.values() if default_load.has_small_batches(run)]
     if reduced and is_labelled:  # the tasks differ on purpose
         return [default_load.BATCH_SIZE_FLAG, str(min(map(default_load.batch_size, reduced)))]
     if reduced:
-        return default_load.flags_of(min(reduced, key=default_load.operations))
+        smallest = min(reduced, key=default_load.operations)
+        tasks = max(int(run["flags"]["tasks"]) for run in probes.values())
+        size = default_load.spread(default_load.operations(smallest), tasks, default_load.batch_size(smallest))
+        return ["--tasks", str(tasks), "--batch-size", str(size)]
     if is_labelled or default_load.flags_of(probes["A"]) == default_load.flags_of(probes["B"]):
         return []
     return default_load.flags_of(max(probes.values(), key=default_load.operations))

@@ -101,7 +101,9 @@ class Execution:
         """`exceeded_secs` is the time limit, if that has ended the run."""
         results.add_to_summary(self._logs / "latest", "programs", self._digests)
         if exceeded_secs is not None:
-            reason = f"it was ended after its limit of {exceeded_secs:g} s"
+            output = (self._logs / OUTPUT).read_text(encoding="utf-8", errors="replace")
+            hints = [line for line in output.splitlines() if line.startswith("hint: ")]
+            reason = "; ".join([f"it was ended after its limit of {exceeded_secs:g} s", *hints[-1:]])
             return Outcome.of(None, self._logs, [{"kind": "timeout", "node": None, "role": None, "reason": reason}])
         return Outcome.of(self._exit_code, self._logs, None if self._launcher else list(map(failure_row, self._raised)))
 

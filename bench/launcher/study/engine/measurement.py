@@ -19,6 +19,7 @@ from bench.launcher.study.engine.execution import Execution, ProcessHook
 from bench.launcher.study.engine.outcome import COMPLAINTS, OUTPUT, Outcome
 from plots import caveats
 from plots.summary import Summary
+from plots.units import percent
 
 # The names of the launcher's output and error messages, as links.
 LOG_LINKS = {"output.log": OUTPUT, "errors.log": COMPLAINTS}
@@ -30,7 +31,10 @@ NOT_VALID = 3
 
 class InvalidRun(LaunchError):
     def __init__(self, summary: Summary, files: Path) -> None:
-        super().__init__(f"a run is INVALID, see {files}: {summary['reasons'][0]}")
+        text = f"a run is INVALID, see {files}: {summary['reasons'][0]}"
+        if share := summary.get("failed_share"):
+            text += f" It reached {summary['ops_per_sec']:,.0f} ops/s, and {percent(share, 3)} of its operations failed."
+        super().__init__(text)
         self.summary = summary
         findings = summary.get("findings", ())
         self.faults = {found["rule"] for found in findings if caveats.kind(found, "INVALID") == caveats.INVALID}

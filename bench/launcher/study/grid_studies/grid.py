@@ -17,6 +17,7 @@ from statistics import mean
 
 from bench.launcher.common import installation
 from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.flag_words import without_flags
 from bench.launcher.common.terminal import copied_to, say
 from bench.launcher.programs.digests import digests
 from bench.launcher.study.analysis import default_load
@@ -131,16 +132,14 @@ class Grid(Study):
     def _run_with_equal_load(self, run: Run) -> tuple[Request, Outcome]:
         """Executes a run. If a slow store reduces the default load, it does so for the run's whole load group."""
         request = self._request(run)
-        model = other_stores.earlier_load(run, self._folder.rows) or self._smallest_load(run)
-        if model is None:
-            return request, self._runner.run(self._folder.path, request)
-        words = [*request.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(model))]
-        if not default_load.is_reduced(model):
+        first = other_stores.earlier_load(run, self._folder.rows) or self._smallest_load(run)
+        if first is None or not default_load.is_reduced(first):
             outcome = self._runner.run(self._folder.path, request)
-            # A store near the limit of speed may get a reduced load in a later run only.
-            if not default_load.is_reduced(outcome.summary or {}):
+            if first is None or not default_load.is_reduced(outcome.summary or {}):
                 return request, outcome
+            # Only this run found the store slow, so it is repeated with the load of the group's first run.
             self._runner.progress.add(1)
+        words = [*request.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(first))]
         request = replace(request, words=words)
         return request, self._runner.run(self._folder.path, request)
 
@@ -148,11 +147,14 @@ class Grid(Study):
         """Makes a short run that does not count on each store that may be slow."""
         summaries = []
         for number, probed in enumerate(other_stores.probed_stores(self._definition, run)):
-            words = [*self._definition.words(probed), *default_load.PROBE]
+            words = [*without_flags(self._definition.words(probed), ["--event"]), *default_load.PROBE]
             self._runner.progress.add(1)
             request = Request(f"probes/{run.order}-{number}", words, f"load of {point_texts.describe(probed.point)}")
             summary = self._runner.run(self._folder.path, request).summary
-            summaries += [summary] if summary and summary.get("ops_per_sec") else []
+            if summary and summary.get("ops_per_sec"):
+                summaries.append(summary)
+            else:
+                self._runner.progress.say(f"the run for the {request.label} has no figure, so it reduces no load")
         smallest = min(summaries, key=default_load.batch_size, default=None)
         if smallest and default_load.is_reduced(smallest):
             size = default_load.batch_size(smallest)

@@ -55,15 +55,17 @@ def with_connection_per_task(study: Definition) -> Definition:
     """Gives each task a connection of its own to a store from a description, unless the user's flags decide.
 
     Such a store may execute a connection's commands in order. Tasks that share a connection would then add no load.
+    The stores that the study compares with it get as many connections.
     """
+    runs = [Run(0, part, point, 0) for part, point in study.points]
+    configs = [parse_launcher_args(study.words(run)) for run in runs]
+    groups = {load_group(run) for run, config in zip(runs, configs) if config.store and config.store.directory}
     connections = {}
-    for part, point in study.points:
-        words = study.words(Run(0, part, point, 0))
-        config = parse_launcher_args(words)
-        label = label_of(words)
+    for run, config in zip(runs, configs):
+        label = label_of([word for words in config.passed_on for word in words]) | label_of(study.words(run))
         tasks = label.get("tasks", str(DEFAULT_LOAD_CONNECTIONS))
-        if config.store and config.store.directory and tasks.isdecimal() and "connections" not in label:
-            connections[key(part, point, 0)] = min(int(tasks), max(1, CONNECTIONS_MAX // (config.clients or 1)))
+        if load_group(run) in groups and tasks.isdecimal() and "connections" not in label:
+            connections[run.key] = min(int(tasks), max(1, CONNECTIONS_MAX // (config.clients or 1)))
     return replace(study, connections=connections)
 
 

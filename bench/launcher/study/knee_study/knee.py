@@ -135,6 +135,8 @@ class Knee(Series):
             say(f"in doubt at the knee: {doubted}")
         for notice in knee_texts.notices(search, self._runs):
             say(notice)
+        if knee_texts.failures_at_lowest_rate(search, self._runs):
+            return 1
         if not best:
             lowest = ops_text(search.curve[0].rate)
             say(f"the lowest rate was {lowest} ops/s; a lower one may need more --secs for its {self._percentile}")

@@ -42,14 +42,23 @@ def notices(search: Search, runs: dict[str, Summary]) -> list[str]:
     found = [] if search.next_rate() is None else ["The search ended early, so this result is not final."]
     if search.best and list(runs.values())[search.points.index(search.best)]["verdict"] == "INVALID":
         found.append("The run at the knee is INVALID: the store failed operations before or after the measured ones.")
+    if share := failures_at_lowest_rate(search, runs):
+        found.append(f"The store failed {percent(share, 3)} of the operations even at the lowest rate, so no rate counts.")
     return found
+
+
+def failures_at_lowest_rate(search: Search, runs: dict[str, Summary]) -> float:
+    """The share of failed operations if no rate has passed, and else 0."""
+    if search.best or not search.curve:
+        return 0
+    return list(runs.values())[search.points.index(search.curve[0])].get("failed_share", 0)
 
 
 def write_page(files: Path, argv: list[str], search: Search, percentile: str, runs: dict[str, Summary]) -> None:
     name = percentile.replace("p999", "p99.9")
     limit = f"{name} latency below {ms_text(search.limit_us / 1e3)} ms"
     best = search.best
-    result = f"No rate keeps the {limit}."
+    result = f"No rate keeps the {limit}" + (" without failures." if failures_at_lowest_rate(search, runs) else ".")
     if best:
         repeated = search.runs_at(best.rate)
         result = (

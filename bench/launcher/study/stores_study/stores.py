@@ -140,7 +140,6 @@ class Stores(Series):
         self._rounds = self.options.repetitions or 3
         self._has_trials = not (self._events or "--no-trials" in self.values)
         self._first: Labelled | None = None
-        self._tasks = TASKS
         self._batch_size = BATCH_SIZE
         self._is_bounded = bool(self._base_load()) and not {"rate", "in-flight"} & label_of(self.flags).keys()
         # Until `check` has asked the nodes and the client, this machine and a guess stand for them.
@@ -159,7 +158,7 @@ class Stores(Series):
     def _base_load(self) -> list[str]:
         """The flags that precede the user's, unless YCSB's threads are the load."""
         has_threads = properties.value_of(self.flags, "threadcount")
-        return [] if has_threads else ["--batch-size", str(self._batch_size), "--tasks", str(self._tasks)]
+        return [] if has_threads else ["--batch-size", str(self._batch_size), "--tasks", str(TASKS)]
 
     def _job_for(self, settings: Settings) -> Job:
         """`settings` are the client's, with the base load."""
@@ -208,7 +207,7 @@ class Stores(Series):
         self._is_bounded &= queries.takes(self.runner.own_programs() / CLIENT_BINARY, ("--in-flight", "1"))
         self._job = self._job_for(self._client_settings(self._base_load()))
         if self._has_own_load() and "reduced-load" in (default := self._client_settings([])):
-            self._reduce_load(TASKS * int(default["batch-size"]) // DEFAULT_BATCH_RATIO, "the values are long")
+            self._reduce_batches(max(2, int(default["batch-size"]) // DEFAULT_BATCH_RATIO), "the values are long")
         if self._is_bounded and "--in-flight" not in self._job.common:
             raise UsageError("write --batch-size, --tasks and --window as digits for this client, or give --in-flight")
 
@@ -216,12 +215,11 @@ class Stores(Series):
         """Whether the study chooses the load, and not the user."""
         return bool(self._base_load()) and not default_load.is_named(self.flags)
 
-    def _reduce_load(self, operations: int, cause: str) -> None:
-        """Gives all stores at most so many operations in flight. A read-modify-write needs batches of two."""
-        if operations >= self._tasks * self._batch_size:
+    def _reduce_batches(self, batch_size: int, cause: str) -> None:
+        """The tasks stay, because the trials give a store up to one connection for each."""
+        if batch_size >= self._batch_size:
             return
-        self._batch_size = max(2, operations // TASKS)
-        self._tasks = max(1, operations // self._batch_size)
+        self._batch_size = batch_size
         self._job = self._job_for(self._client_settings(self._base_load()))
         say(f"{cause}, so all stores get {shlex.join(self._base_load())}")
 
@@ -239,7 +237,8 @@ class Stores(Series):
             self.tolerate(error)
             return
         if default_load.is_reduced(summary):
-            self._reduce_load(default_load.operations(summary), f"{row.name} is slow")
+            size = default_load.spread(default_load.operations(summary), TASKS, default_load.batch_size(summary))
+            self._reduce_batches(size, f"{row.name} is slow")
 
     def _client_settings(self, load: list[str]) -> Settings:
         """Only the client reads all units. One store that takes the flags is enough: another may lack a feature."""

@@ -51,6 +51,8 @@ def written(directory: Path, command: str | list[str] = "server {port}", **keys:
         ("PYTHONPATH=lib:/usr/lib python3 -m util {port}", "lib"),
         ("java -cp ./lib/* Main {port}", "lib"),
         ("LD_LIBRARY_PATH=. valkey-server {port}", "alloc.so,b.so"),
+        ("DB_PATH=./data sh -c 'server {port} >> alloc.so'", "server"),
+        ("sh -c 'cd lib && LD_LIBRARY_PATH=.. valkey-server {port}'", ""),
         ("PYTHONPATH=. valkey-server --dir ./data --log=new.log --up .. /etc/hostname {port}", ""),
     ],
 )
@@ -84,6 +86,7 @@ def test_a_description_that_cannot_work_is_refused(keys: dict, words: str, tmp_p
         ("~/server --config=~/a {port} a~/b", ["/home/me/server", "--config=/home/me/a", "{port}", "a~/b"]),
         (["A=~/a", "~/server", "{port}"], ["env", "A=/home/me/a", "/home/me/server", "{port}"]),
         ("sh -c '~/server {port}'", ["sh", "-c", "~/server {port}"]),
+        ("bash -l -c '~/srv {port}'", ["bash", "-l", "-c", "~/srv {port}"]),
         ("redis-server \\\n  --port \\ \r\n{port}\n --save ''", ["redis-server", "--port", "{port}", "--save", ""]),
     ],
 )
@@ -106,7 +109,7 @@ def test_the_home_directory_and_continued_lines_are_read_as_by_a_shell(
         ("panic: index out of range", False),
     ],
 )
-def test_a_missing_file_leads_to_the_key_files(output: str, is_missing: bool, tmp_path: Path) -> None:
+def test_a_missing_file_gets_the_advice_to_list_it_in_the_description(output: str, is_missing: bool, tmp_path: Path) -> None:
     store = store_description.read(written(tmp_path))
     advice = " ".join(store_files.advice(store, Path(), f"node0 did not start:\n    {output}"))
     assert ("got only server from" in advice and "files = " in advice) == is_missing
@@ -137,10 +140,13 @@ def test_course_and_load_give_a_described_store_a_connection_for_each_task(tmp_p
     assert {(None, "64"), ("256", "256"), ("256", "166")} <= connections_of_study(f"course {mine}")
     assert {count for _, count in connections_of_study(f"load {mine} --connections 3")} == {"3"}
     assert {count for _, count in connections_of_study("load -- --store redis")} == {None}
+    assert all(count for _, count in connections_of_study(f"course store=redis,{written(tmp_path)}"))
+    (tmp_path / "run.toml").write_text("connections = 1\n")
+    assert {count for _, count in connections_of_study(f"load {mine} --config {tmp_path}/run.toml")} == {None}
 
 
 @pytest.mark.parametrize(("connections", "flags"), [("64", ["--threads", "8"]), ("2", [])])
-def test_many_connections_leave_a_client_its_share_of_the_cores(connections: str, flags: list[str]) -> None:
+def test_a_client_gets_its_threads_flag_only_with_many_connections(connections: str, flags: list[str]) -> None:
     assert thread_flags(Site(Node(0, "client", None), "", "", "", threads=8), ["--connections", connections]) == flags
 
 
@@ -195,7 +201,7 @@ def test_results_are_kept_with_their_program_after_a_failure(
     assert not list(tmp_path.glob("batchkv-results-*"))
 
 
-def test_too_many_results_stay_on_their_node(
+def test_oversized_results_stay_on_their_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv(temp_directory.VARIABLE, str(tmp_path))

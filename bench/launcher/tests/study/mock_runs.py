@@ -21,7 +21,7 @@ class MockRuns:
     summaries: list[dict] = field(default_factory=list)
     # May change a summary, or raise what would interrupt its run.
     on_run: Callable[[dict], object] = lambda _: None
-    # Whether the client finds the store of a run with these flags slow.
+    # Takes a run's flags, and says whether its store is slow.
     is_slow: Callable[[dict[str, str]], bool] = lambda _: False
 
     def study(self, name: str, *words: str) -> int:
@@ -40,12 +40,15 @@ class MockRuns:
 
 
 def reduce_load(flags: dict[str, str], given: dict[str, str], is_slow: bool) -> None:
-    """Changes the reported `flags` as a client does that chooses its own load."""
+    """Imitates the client's default load in the reported `flags`."""
     batch_size = flags.pop("default-batch-size", "4" if is_slow else "2048")
     if given.keys() & {"tasks", "batch-size", "window", "in-flight", "rate"}:
         return
     flags["default-load"] = "true"
-    if batch_size != "2048":
+    flags["tasks"] = str(max(int(flags["tasks"]), int(flags["connections"])))
+    if given.get("value-bytes") == "1000000":
+        flags |= {"batch-size": "8", "reduced-load": "long values"}
+    elif batch_size != "2048":
         flags |= {"batch-size": batch_size, "reduced-load": "a slow store"}
 
 

@@ -203,9 +203,10 @@ def test_a_name_does_not_pass_between_a_grid_and_a_series(runs: MockRuns) -> Non
 
 def test_an_unbuilt_store_does_not_keep_the_others_from_running(runs: MockRuns, tmp_path: Path) -> None:
     (tmp_path / "mine.toml").write_text('protocol = "redis"\ncommand = "./absent {port}"\nfiles = ["absent"]')
-    runs.on_run = lambda summary: runs.summaries and summary.update(verdict="INVALID", reasons=["no server"])
+    runs.on_run = lambda summary: len(runs.summaries) != 1 and summary.update(verdict="INVALID", reasons=["no server"])
     assert runs.study("stores", "batchkv", str(tmp_path / "mine.toml"), "--no-trials", "--rounds", "1") == 1
-    assert len(runs.summaries) == 2
+    # The first run of each store, after the one that tries the load of the unbuilt store.
+    assert len(runs.summaries) == 3
 
 
 def test_stores_gives_no_bound_to_a_client_without_that_flag(runs: MockRuns, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-//! The keys of `summary.json` for which [`Summary`] has no field. Users can build that struct, so it gets none.
+//! The keys of `summary.json` for which [`Summary`](super::summary::Summary) has no field. Users can build that struct, so it gets none.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,6 @@ use serde_json::{Map, Value};
 use super::busiest_threads::{BusiestThread, one_per_program};
 use super::series::Series;
 use super::server_cpu::ServerCpu;
-use super::store_name;
-use super::summary::Summary;
 use crate::measurement::latency::{Latencies, LatencyMicros};
 
 /// See the module. Files of older programs lack some of the fields.
@@ -74,15 +72,12 @@ impl SummaryExtension {
         }
     }
 
-    /// Takes the share of failed operations from the seconds of the summary's run.
-    pub fn take_failures(&mut self, summary: &Summary, series: &Series) {
-        let has_failures = summary.errors + summary.unknown_ops > 0;
+    /// Takes the share of failed operations from the seconds of a run in which another store has failed some.
+    pub fn take_failures(&mut self, series: &Series) {
         let rows = || series.rows.iter();
         let failed: u64 = rows().map(|row| row.errors + row.trouble.unknown).sum();
         let ended = failed + rows().map(|row| row.ops()).sum::<u64>();
-        if has_failures && ended > 0 && store_name::of(summary).is_some() {
-            self.failed_share = Some(failed as f64 / ended as f64);
-        }
+        self.failed_share = (ended > 0).then(|| failed as f64 / ended as f64);
     }
 
     /// Reads its keys from the text of `summary.json`.

@@ -79,7 +79,9 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
         gather_cpu::read(dir, &summary, series_of_nodes, start, &mut faults);
     let mut extension = merge_extensions(dir, &clients, &store_threads, &latencies);
     extension.server_cpu = server_cpu;
-    extension.take_failures(&summary, &series);
+    if clients.iter().any(|it| it.extension.failed_share.is_some()) {
+        extension.take_failures(&series);
+    }
     summary.linearizability = linearizability(&clients);
     summary.audit = audit(&clients, latency.start_nanos());
     summary.events = events(dir);

@@ -44,7 +44,7 @@ const fn rule(name: &'static str, concern: Concern, check: Check, when: &'static
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
 pub(super) const RULES: [Rule; 43] = [
     rule("failed", Fault, Client(answers::failed),
-        "a client or server failed, or its results are missing"),
+        "a client or server failed, or its results are missing; or another store broke the order of a pipeline"),
     rule("files-do-not-fit", Fault, Run(answers::files_do_not_fit),
         "the files belong to several runs"),
     rule("nothing-measured", Fault, Client(answers::nothing_measured),

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::breach::{Breach, Symptom};
 use super::rules::Rule;
-use super::trials::{Command, Exchange, Trial};
+use super::trials::{Exchange, Trial, TrialCommand};
 use crate::access::StoreAccess;
 use crate::store::{Fault, PROBE_ATTEMPTS, PROBE_PAUSE, Reply, StoreProtocol, StoreStream};
 
@@ -20,14 +20,20 @@ use crate::store::{Fault, PROBE_ATTEMPTS, PROBE_PAUSE, Reply, StoreProtocol, Sto
 const PIECE_PAUSE: Duration = Duration::from_millis(30);
 /// The pause before a get is repeated that has found no value, or an old one. The store may apply a write after its reply.
 const APPLY_PAUSE: Duration = Duration::from_millis(100);
-/// The time for the reply to the delete that removes a trial's key.
-const DELETE_TIME: Duration = Duration::from_millis(250);
+/// The time to connect, and to delete a trial's key.
+const DELETE_TIME: Duration = Duration::from_millis(500);
 
-pub(super) enum Outcome {
+pub(super) enum TrialResult {
     Kept,
     /// The store cannot be reached, or its state forbids the trial.
     NotTried,
     Breach(Box<Breach>),
+}
+
+impl TrialResult {
+    pub(super) fn is_hang_up(&self) -> bool {
+        matches!(self, Self::Breach(breach) if breach.symptom == Symptom::HangUp)
+    }
 }
 
 pub(super) struct Attempt<P> {
@@ -81,6 +87,11 @@ impl<P: StoreProtocol> Attempt<P> {
         }
     }
 
+    /// The rule of the exchange at which the attempt has stopped.
+    pub(super) fn rule(&self) -> Option<Rule> {
+        self.exchanges.front().map(|exchange| exchange.rule)
+    }
+
     pub(super) fn is_refused_by_state(&self) -> bool {
         self.transfer
             .as_ref()
@@ -92,7 +103,7 @@ impl<P: StoreProtocol> Attempt<P> {
         &mut self,
         access: &StoreAccess,
         silence_time: Duration,
-    ) -> Outcome {
+    ) -> TrialResult {
         while let Some(exchange) = self.exchanges.front().cloned() {
             let rule = exchange.rule;
             let mut transfer = match self.transfer.take() {
@@ -104,7 +115,9 @@ impl<P: StoreProtocol> Attempt<P> {
                 match timeout(silence_time, self.connect(access)).await {
                     Ok(Ok(stream)) => self.streams.push(stream),
                     // The run's own connections report a store that is down, or that refuses the login.
-                    _ if rule == Rule::MissingKey || !self.is_direct => return Outcome::NotTried,
+                    _ if rule == Rule::MissingKey || !self.is_direct => {
+                        return TrialResult::NotTried;
+                    }
                     Ok(Err(_)) => return self.breach(&exchange, transfer, Symptom::NoConnection),
                     Err(_) => {
                         return self.breach(&exchange, transfer, Symptom::Silence(silence_time));
@@ -116,7 +129,7 @@ impl<P: StoreProtocol> Attempt<P> {
             }
             if transfer.is_refused_by_state {
                 self.transfer = Some(transfer);
-                return Outcome::NotTried;
+                return TrialResult::NotTried;
             }
             let Some((_, symptom)) = transfer.wrong.filter(|(_, it)| exchange.counts(*it)) else {
                 self.exchanges.pop_front();
@@ -137,27 +150,26 @@ impl<P: StoreProtocol> Attempt<P> {
             })
             .await;
         }
-        Outcome::Kept
+        TrialResult::Kept
     }
 
-    /// Removes the trial's record, if the connection is still in step. A store without deletes keeps it.
-    pub(super) async fn delete_key(&mut self) {
-        let is_in_step = !self.protocol.awaits_reply();
-        let Some(stream) = self
-            .streams
-            .first_mut()
-            .filter(|_| self.last_set.is_some() && is_in_step)
-        else {
+    /// Ends the attempt, and removes its record. A store without deletes keeps it.
+    pub(super) async fn delete_key(&mut self, access: &StoreAccess) {
+        // After a breach, the attempt's connections may be out of step, or block the server.
+        self.streams.clear();
+        let Some(mut protocol) = P::of_contract().filter(|_| self.last_set.is_some()) else {
             return;
         };
         let key = self.key.as_bytes().into();
         let mut command = Vec::new();
         let delete = async {
-            self.protocol.ask(Operation::Delete { key }, &mut command)?;
+            let mut stream = self.connect(access).await?;
+            protocol.ask(Operation::Delete { key }, &mut command)?;
             stream.socket.write_all(&command).await?;
             poll_fn(|context| stream.received.poll_read(&mut stream.socket, context)).await
         };
-        let _kept_on_failure = timeout(DELETE_TIME, delete).await;
+        // A failure only leaves a short record below the run's prefix, and must not hide the diagnosis.
+        let _ = timeout(DELETE_TIME, delete).await;
     }
 
     async fn connect(&self, access: &StoreAccess) -> Result<StoreStream, Fault> {
@@ -174,14 +186,14 @@ impl<P: StoreProtocol> Attempt<P> {
         let mut commands = Vec::new();
         for command in &exchange.commands {
             let operation = match command {
-                Command::Get(_) => Operation::Get { key },
-                Command::Set(value) => Operation::Put { key, value },
+                TrialCommand::Get(_) => Operation::Get { key },
+                TrialCommand::Set(value) => Operation::Put { key, value },
             };
             let mut bytes = Vec::new();
             let asked = self.protocol.ask(operation, &mut bytes);
             asked.expect("every protocol has a get and a put");
             self.protocol.end_frame(true, &mut bytes);
-            if matches!(command, Command::Set(_)) {
+            if matches!(command, TrialCommand::Set(_)) {
                 self.last_set = Some(bytes.clone());
             }
             commands.push(bytes);
@@ -224,9 +236,12 @@ impl<P: StoreProtocol> Attempt<P> {
         }
     }
 
-    fn breach(&mut self, exchange: &Exchange, transfer: Transfer, symptom: Symptom) -> Outcome {
-        if exchange.rule == Rule::Overwrite {
-            return Outcome::Kept;
+    fn breach(&mut self, exchange: &Exchange, transfer: Transfer, symptom: Symptom) -> TrialResult {
+        // The checks of a run find stale values and errors, and say more about them.
+        if exchange.rule == Rule::Overwrite
+            && matches!(symptom, Symptom::WrongAnswer | Symptom::Error)
+        {
+            return TrialResult::Kept;
         }
         // A long pipeline that stops, or whose replies are malformed, shows nothing about the order.
         let is_cut_short = exchange.rule == Rule::Order && symptom != Symptom::WrongAnswer;
@@ -245,11 +260,15 @@ impl<P: StoreProtocol> Attempt<P> {
             .start
             .checked_sub(1)
             .map_or(0, |before| transfer.reply_ends[before]);
-        let due = |command: &Command| P::contract_reply(&self.key, command.answer());
-        let is_lone_get = matches!(exchange.commands[..], [Command::Get(_)]);
+        let due = |command: &TrialCommand| P::contract_reply(&self.key, command.answer());
+        let is_lone_get = matches!(exchange.commands[..], [TrialCommand::Get(_)]);
         let breach = Breach {
             rule,
             symptom,
+            known_cause: self
+                .protocol
+                .take_refusal()
+                .filter(|_| transfer.has_final_error),
             earlier_set: self.last_set.clone().filter(|_| is_lone_get),
             sent: transfer.commands[shown.clone()].to_vec(),
             late_bytes: exchange.late_bytes,
@@ -265,7 +284,7 @@ impl<P: StoreProtocol> Attempt<P> {
             // A server of one connection at a time would else answer no later trial.
             self.streams.clear();
         }
-        Outcome::Breach(Box::new(breach))
+        TrialResult::Breach(Box::new(breach))
     }
 }
 
@@ -341,7 +360,7 @@ impl Transfer {
     }
 }
 
-impl Command {
+impl TrialCommand {
     fn answer(&self) -> Answer<'_> {
         match self {
             Self::Get(Some(value)) => Answer::Value(value),

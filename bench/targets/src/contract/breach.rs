@@ -1,4 +1,4 @@
-//! A broken rule, and its text: what was sent, what was due, what came, the usual cause, and the flags that do without the rule.
+//! A broken rule, and its text: what was sent, what was due, what came, the usual cause, and the flags that avoid the rule.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -31,6 +31,8 @@ pub(super) enum Symptom {
 pub(super) struct Breach {
     pub(super) rule: Rule,
     pub(super) symptom: Symptom,
+    /// The cause and the cure of an error that the protocol knows.
+    pub(super) known_cause: Option<String>,
     /// The set whose value a lone get should find.
     pub(super) earlier_set: Option<Vec<u8>>,
     /// The bytes of each shown command.
@@ -63,7 +65,7 @@ impl Breach {
     pub(super) fn order_finding(&self) -> String {
         format!(
             "The store must {}, but a pipeline of writes and reads on one key got the replies {} instead of {}; usually {}. \
-             --target-options serial does without pipelines.",
+             --target-options serial avoids pipelines.",
             self.rule.demand(),
             shown(&self.came[..self.came.len().min(self.due.len() + SHOWN_BYTES_MAX / 8)]),
             shown(&self.due),
@@ -85,7 +87,11 @@ impl Breach {
         let mut lines: Vec<_> = earlier.chain(self.sent_lines()).collect();
         lines.push(("due", shown(&self.due)));
         lines.push(("came", self.came_text()));
-        lines.push(("cause", format!("Usually {}.", self.usual_cause())));
+        let usual_cause = || format!("Usually {}.", self.usual_cause());
+        lines.push((
+            "cause",
+            self.known_cause.clone().unwrap_or_else(usual_cause),
+        ));
         writeln!(text, "The store must {}.", self.rule.demand()).expect("a string takes all text");
         for (label, line) in lines {
             writeln!(text, "  {label:<6} {line}").expect("a string takes all text");
@@ -144,7 +150,7 @@ pub(super) fn report<'a>(
     let cures: Option<Vec<Cure>> = breaches.map(|it| it.rule.cure()).collect();
     match cures.and_then(|cures| flags(&cures, access)) {
         Some(flags) => text + "To get a figure anyway, run with: " + &flags,
-        None => text + "No flag does without that rule; docs/your-store.md has all rules.",
+        None => text + "No flag avoids this rule; docs/your-store.md has all rules.",
     }
 }
 

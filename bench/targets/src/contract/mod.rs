@@ -1,6 +1,6 @@
 //! Tries the rules of docs/your-store.md on a store, and explains each breach.
 //!
-//! - `rules`: each rule, the usual cause of its breach, and the flags that do without it.
+//! - `rules`: each rule, the usual cause of its breach, and the flags that avoid it.
 //! - `trials`: the commands that try the rules. A trial has its own connection and its own key.
 //! - `attempt`: executes a trial, and judges the replies with the relay's own parser.
 //! - `breach`: the text for the user.
@@ -15,7 +15,7 @@ mod trials;
 use std::mem;
 use std::time::{Duration, Instant};
 
-use self::attempt::{Attempt, Outcome};
+use self::attempt::{Attempt, TrialResult};
 use self::breach::{Breach, Symptom, report};
 use self::rules::Rule;
 use self::trials::Trial;
@@ -26,6 +26,7 @@ use crate::store::StoreProtocol;
 const SUSPICION_TIME: Duration = Duration::from_millis(1500);
 /// Before a run, a silent trial gets this much more time, because the store may only be slow.
 const SILENCE_TIME: Duration = Duration::from_secs(20);
+const HANG_UP_REPEATS: usize = 2;
 
 /// The reason for a diagnosis, which decides its trials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,11 +136,11 @@ impl<P: StoreProtocol> Examination<'_, P> {
                 continue;
             }
             let is_first = self.attempts == 0;
-            let (attempt, outcome) = self.try_one(trial.clone()).await;
-            let breach = match outcome {
-                Outcome::NotTried if is_first => return None,
-                Outcome::NotTried | Outcome::Kept => continue,
-                Outcome::Breach(breach) => *breach,
+            let (attempt, result) = self.try_one(trial.clone()).await;
+            let breach = match result {
+                TrialResult::NotTried if is_first => return None,
+                TrialResult::NotTried | TrialResult::Kept => continue,
+                TrialResult::Breach(breach) => *breach,
             };
             // The run's own failure says that a store has stopped answering.
             if is_first && breach.is_silence() && self.access.has_answered() {
@@ -156,31 +157,65 @@ impl<P: StoreProtocol> Examination<'_, P> {
         Some(left)
     }
 
-    async fn try_one(&mut self, trial: Trial) -> (Attempt<P>, Outcome) {
-        let (attempt, outcome) = self.attempt(trial.clone()).await;
-        let needs_opening = match &outcome {
-            Outcome::Kept => false,
-            Outcome::NotTried => attempt.is_refused_by_state(),
-            Outcome::Breach(breach) => breach.rule.is_basic() && breach.symptom == Symptom::Error,
+    async fn try_one(&mut self, trial: Trial) -> (Attempt<P>, TrialResult) {
+        let (attempt, result) = self.attempt_despite_hang_ups(&trial).await;
+        let needs_opening = match &result {
+            TrialResult::Kept => false,
+            TrialResult::NotTried => attempt.is_refused_by_state(),
+            TrialResult::Breach(breach) => {
+                breach.rule.is_basic() && breach.symptom == Symptom::Error
+            }
         };
-        if !self.is_direct || !needs_opening || self.access.open::<P>().await.is_err() {
-            return (attempt, outcome);
+        if !self.is_direct || !needs_opening {
+            return (attempt, result);
         }
         // A sentinel, a member of a cluster and a store with a password refuse a bare get.
+        match self.access.open::<P>().await {
+            Ok(connections) => drop(connections),
+            // The run's own connections report that fault, with its cure.
+            Err(fault) if fault.is_of_login || self.is_unopened_after_get(&attempt) => {
+                return (attempt, TrialResult::NotTried);
+            }
+            Err(_) => return (attempt, result),
+        }
         self.is_direct = false;
-        self.attempt(trial).await
+        self.attempt_despite_hang_ups(&trial).await
     }
 
-    async fn attempt(&mut self, trial: Trial) -> (Attempt<P>, Outcome) {
+    /// Whether a failure to open has another cause than the attempt's error, as when sentinels name no primary.
+    fn is_unopened_after_get(&self, attempt: &Attempt<P>) -> bool {
+        attempt.rule() == Some(Rule::MissingKey) && self.access.has_answered()
+    }
+
+    /// A run survives a store that closes a connection now and then. So a hang-up counts only if the trial never passes.
+    async fn attempt_despite_hang_ups(&mut self, trial: &Trial) -> (Attempt<P>, TrialResult) {
+        let first = self.attempt(trial.clone()).await;
+        if !first.1.is_hang_up() {
+            return first;
+        }
+        for _ in 0..HANG_UP_REPEATS {
+            let again = self.attempt(trial.clone()).await;
+            if matches!(again.1, TrialResult::Kept) {
+                return again;
+            }
+            if !again.1.is_hang_up() {
+                break;
+            }
+        }
+        // If the trial has ended the server, only its first attempt shows the cause.
+        first
+    }
+
+    async fn attempt(&mut self, trial: Trial) -> (Attempt<P>, TrialResult) {
         self.attempts += 1;
         let key = format!("{}-{}", self.key_start, self.attempts);
         let mut attempt = Attempt::new(self.protocol.clone(), trial, key, self.is_direct);
-        let outcome = attempt.advance(self.access, self.suspicion_time).await;
+        let result = attempt.advance(self.access, self.suspicion_time).await;
         let outlasts_run = matches!(self.occasion, Occasion::Trouble | Occasion::AfterRun);
         if outlasts_run && self.access.survives_unknown_commands() {
-            attempt.delete_key().await;
+            attempt.delete_key(self.access).await;
         }
-        (attempt, outcome)
+        (attempt, result)
     }
 
     /// Returns whether the store was only slow.
@@ -189,7 +224,7 @@ impl<P: StoreProtocol> Examination<'_, P> {
         let mut was_slow = true;
         for (mut attempt, mut breach) in mem::take(&mut self.suspects) {
             if breach.is_silence() && was_slow {
-                let Outcome::Breach(later) = attempt.advance(self.access, SILENCE_TIME).await
+                let TrialResult::Breach(later) = attempt.advance(self.access, SILENCE_TIME).await
                 else {
                     continue;
                 };

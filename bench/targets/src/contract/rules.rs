@@ -1,4 +1,4 @@
-//! The rules of the contract, the usual causes of their breaches, and the flags that do without them.
+//! The rules of the contract, the usual causes of their breaches, and the flags that avoid them.
 
 use std::mem::discriminant;
 
@@ -11,7 +11,6 @@ pub(super) enum Rule {
     NextConnection,
     Set,
     Get,
-    /// The checks of a run find stale values, and say more about them. So this rule only guards the trial of the order.
     Overwrite,
     Pipeline,
     Pieces,
@@ -44,12 +43,13 @@ impl Rule {
 
     pub(super) fn cure(self) -> Option<Cure> {
         match self {
-            Self::MissingKey | Self::NextCommand | Self::NextConnection | Self::Set | Self::Get => {
-                None
-            }
-            Self::Overwrite | Self::Pipeline | Self::Pieces | Self::Order => {
-                Some(Cure::Option(SERIAL))
-            }
+            Self::MissingKey
+            | Self::NextCommand
+            | Self::NextConnection
+            | Self::Set
+            | Self::Get
+            | Self::Overwrite => None,
+            Self::Pipeline | Self::Pieces | Self::Order => Some(Cure::Option(SERIAL)),
             Self::LongValue { passed_bytes, .. } => Some(Cure::ValueBytes(passed_bytes)),
             Self::LineEnd | Self::ZeroByte | Self::InvalidText | Self::AnyByte => {
                 Some(Cure::Option(TEXT))
@@ -58,7 +58,7 @@ impl Rule {
         }
     }
 
-    /// Whether the same flag does without both rules.
+    /// Whether the same flag avoids both rules.
     pub(super) fn has_cure_of(self, other: Self) -> bool {
         match (self.cure(), other.cure()) {
             (Some(Cure::Option(own)), Some(Cure::Option(others))) => own == others,
@@ -74,7 +74,8 @@ impl Rule {
             Self::NextCommand => "answer several commands on one connection",
             Self::NextConnection => "serve a new connection after another one has closed",
             Self::Set => "acknowledge a write",
-            Self::Get | Self::Overwrite => "return the value that it has acknowledged",
+            Self::Get => "return the value that it has acknowledged",
+            Self::Overwrite => "replace the value of a key",
             Self::Pipeline => "answer commands that arrive together",
             Self::Pieces => "wait for the rest of a command that arrives in two pieces",
             Self::Order => "execute the commands of one connection in their order",
@@ -126,11 +127,14 @@ impl Rule {
                 "the server has a reply of its own for a write, or expects other words"
             }
             (Self::Set, false) => "the server does not reply to a write, or waits for more words",
-            (Self::Get | Self::Overwrite, true) => {
+            (Self::Get, true) => {
                 "the reply lacks the value's length or a line end, or has a wrong length"
             }
-            (Self::Get | Self::Overwrite, false) => {
+            (Self::Get, false) => {
                 "a write does not release its lock, or the server does not flush a value"
+            }
+            (Self::Overwrite, _) => {
+                "the server has another reply for a key that exists, or then keeps a lock"
             }
             (Self::Pipeline, _) => {
                 "the server takes each read from its socket for one command, or makes a new buffered reader for each command"

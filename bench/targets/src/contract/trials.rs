@@ -23,20 +23,20 @@ pub(super) struct Trial {
 #[derive(Debug, Clone)]
 pub(super) struct Exchange {
     pub(super) rule: Rule,
-    pub(super) commands: Vec<Command>,
+    pub(super) commands: Vec<TrialCommand>,
     /// The number of bytes at the end that follow after a pause.
     pub(super) late_bytes: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Command {
+pub(super) enum TrialCommand {
     /// With the value that is due.
     Get(Option<Vec<u8>>),
     Set(Vec<u8>),
 }
 
 impl Rule {
-    fn exchange(self, commands: impl Into<Vec<Command>>) -> Exchange {
+    fn exchange(self, commands: impl Into<Vec<TrialCommand>>) -> Exchange {
         Exchange {
             rule: self,
             commands: commands.into(),
@@ -59,14 +59,14 @@ impl Rule {
     }
 }
 
-const MISS: Command = Command::Get(None);
+const MISS: TrialCommand = TrialCommand::Get(None);
 
-fn set(value: &[u8]) -> Command {
-    Command::Set(value.to_vec())
+fn set(value: &[u8]) -> TrialCommand {
+    TrialCommand::Set(value.to_vec())
 }
 
-fn get(value: &[u8]) -> Command {
-    Command::Get(Some(value.to_vec()))
+fn get(value: &[u8]) -> TrialCommand {
+    TrialCommand::Get(Some(value.to_vec()))
 }
 
 /// The trials in their order. That of a second connection is the last: while it waits, a server may answer no other.
@@ -206,8 +206,8 @@ mod tests {
             .flat_map(|it| it.exchanges)
             .flat_map(|it| it.commands);
         let value = |command| match command {
-            Command::Set(value) => Some(value),
-            Command::Get(_) => None,
+            TrialCommand::Set(value) => Some(value),
+            TrialCommand::Get(_) => None,
         };
         commands.filter_map(value).collect()
     }

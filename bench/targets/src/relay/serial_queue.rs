@@ -8,11 +8,11 @@ use crate::store::{Fault, StoreProtocol};
 use crate::update::untranslatable;
 
 #[derive(Debug, Default)]
-pub(super) struct SerialQueue(VecDeque<Waiting>);
+pub(super) struct SerialQueue(VecDeque<QueuedCommand>);
 
 /// The cause of one command, with copies of its key and value.
 #[derive(Debug)]
-enum Waiting {
+enum QueuedCommand {
     Get(Vec<u8>),
     Put(Vec<u8>, Vec<u8>),
     Delete(Vec<u8>),
@@ -31,21 +31,21 @@ impl SerialQueue {
     pub(super) fn push(&mut self, operation: Operation<'_>) -> Result<(), Fault> {
         let key = operation.key().to_vec();
         self.0.push_back(match operation {
-            Operation::Get { .. } => Waiting::Get(key),
-            Operation::Put { value, .. } => Waiting::Put(key, value.to_vec()),
-            Operation::Delete { .. } => Waiting::Delete(key),
-            Operation::Update { update, .. } => Waiting::Update(key, update.to_vec()),
+            Operation::Get { .. } => QueuedCommand::Get(key),
+            Operation::Put { value, .. } => QueuedCommand::Put(key, value.to_vec()),
+            Operation::Delete { .. } => QueuedCommand::Delete(key),
+            Operation::Update { update, .. } => QueuedCommand::Update(key, update.to_vec()),
             Operation::List { .. } => return Err(untranslatable()),
         });
         Ok(())
     }
 
     pub(super) fn announce_redirected(&mut self) {
-        self.0.push_back(Waiting::Announcement);
+        self.0.push_back(QueuedCommand::Announcement);
     }
 
     pub(super) fn end_batch(&mut self) {
-        self.0.push_back(Waiting::BatchEnd);
+        self.0.push_back(QueuedCommand::BatchEnd);
     }
 
     /// Appends the next command, unless the protocol still awaits a reply.
@@ -60,16 +60,16 @@ impl SerialQueue {
             if let Some(operation) = waiting.operation() {
                 protocol.ask(operation, commands)?;
             }
-            if matches!(waiting, Waiting::Announcement) {
+            if matches!(waiting, QueuedCommand::Announcement) {
                 protocol.announce_redirected(commands);
             }
-            protocol.end_frame(matches!(waiting, Waiting::BatchEnd), commands);
+            protocol.end_frame(matches!(waiting, QueuedCommand::BatchEnd), commands);
         }
         Ok(())
     }
 }
 
-impl Waiting {
+impl QueuedCommand {
     fn operation(&self) -> Option<Operation<'_>> {
         Some(match self {
             Self::Get(key) => Operation::Get {

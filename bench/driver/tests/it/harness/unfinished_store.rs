@@ -37,6 +37,10 @@ pub enum Flaw {
     FailsKey(&'static str),
     /// Closes the connection that brings one in so many commands, without a reply.
     HangsUpOneIn(u64),
+    /// The same for the command with this number alone.
+    HangsUpAt(u64),
+    /// Pauses for 2.3 s at the first get of the record 0.
+    PausesOnce,
     /// Closes a connection that has been idle for 50 ms.
     ClosesIdle,
     /// Needs so many milliseconds for each get and set, one after the other.
@@ -57,6 +61,7 @@ pub struct UnfinishedStore {
     pub pipeline_max: AtomicU64,
     commands: AtomicU64,
     is_dead: AtomicBool,
+    has_paused: AtomicBool,
 }
 
 impl UnfinishedStore {
@@ -160,6 +165,15 @@ impl UnfinishedStore {
                 }
                 Flaw::HangsUpOneIn(count) if number.is_multiple_of(count) => {
                     return Err(io::ErrorKind::ConnectionReset.into());
+                }
+                Flaw::HangsUpAt(at) if number == at => {
+                    return Err(io::ErrorKind::ConnectionReset.into());
+                }
+                Flaw::PausesOnce
+                    if words == [b"GET", &b"0"[..]]
+                        && !self.has_paused.swap(true, Ordering::Relaxed) =>
+                {
+                    thread::sleep(Duration::from_millis(2300));
                 }
                 Flaw::Slow(millis) => thread::sleep(Duration::from_millis(millis)),
                 Flaw::ReadsLines => value.truncate(

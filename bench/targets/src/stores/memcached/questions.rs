@@ -33,13 +33,13 @@ pub(super) fn fault(received: &[u8]) -> Fault {
 async fn log_in(endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
     let (Some(user), Some(password)) = (&endpoint.user, &endpoint.password) else {
         let text = format!("it answers {UNAUTHENTICATED:?}: {LOGIN_CURE}");
-        return Err(Fault::new(text));
+        return Err(Fault::of_login(text));
     };
     let login = format!("{user} {password}");
     let command = format!("set login 0 0 {}\r\n{login}\r\n", login.len());
     match &*store.ask(command.as_bytes(), text_line).await? {
         "STORED" => Ok(()),
-        error => Err(Fault::new(format!(
+        error => Err(Fault::of_login(format!(
             "the login failed: {}: {LOGIN_CURE}",
             fault(error.as_bytes())
         ))),

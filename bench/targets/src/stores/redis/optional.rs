@@ -85,8 +85,9 @@ pub(super) async fn probe(store: &mut StoreStream, command: &str) -> Result<bool
         return Ok(false);
     }
     let got = store.ask(unsent, Value::parse).await?;
+    let is_failed_get = matches!(got, Value::Error(_)) && !matches!(reply, Value::Error(_));
     // The store has sent several replies to the command, and the get's is still to come.
-    if got != Value::Nothing && !refuses_gets {
+    if got != Value::Nothing && !refuses_gets && !is_failed_get {
         return Ok(false);
     }
     // A sentinel tells nothing of its primary's commands.
