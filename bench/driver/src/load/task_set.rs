@@ -157,7 +157,7 @@ impl TaskSet {
         }
         let server = self.worker.owner(failed[0].partition());
         let why = format!(
-            "{} failed, and {FRUITLESS_ROUNDS_MAX} rounds of repetitions had no success; among them is {}: {}",
+            "at least {} failed, and {FRUITLESS_ROUNDS_MAX} rounds of repetitions had no success; among them is {}: {}",
             counted(failed.len(), "record"),
             self.worker.record_text(failed[0].record()),
             self.worker.store_refusal(server).unwrap_or_default(),

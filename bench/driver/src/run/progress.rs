@@ -1,5 +1,6 @@
 //! Pure: the lines that show a long step's progress, and the hints that a run will take far longer than its window.
 
+use std::mem;
 use std::time::{Duration, Instant};
 
 use crate::command::config::Config;
@@ -11,6 +12,8 @@ use crate::terminal::{counted, grouped};
 const LINE_PAUSE: Duration = Duration::from_secs(2);
 /// A rate is estimated only after this time.
 const ESTIMATE_TIME: Duration = Duration::from_secs(2);
+/// A mean rate that grows by this factor between two reports allows no estimate yet.
+const RISE_MIN: f64 = 1.3;
 /// Loading that needs longer gets a hint. The hint's records load within a sixth of this time.
 const LOADING_SECS_MAX: f64 = 60.0;
 /// A load that needs longer for its answers gets a hint.
@@ -42,6 +45,8 @@ pub(super) struct Progress {
     ended_before: u64,
     /// The rate of the step before, for a store that has not answered in this one.
     earlier_ops_per_sec: f64,
+    /// The mean rate of the step at the report before.
+    last_ops_per_sec: f64,
     has_hinted_at_records: bool,
     has_hinted_at_load: bool,
 }
@@ -55,6 +60,7 @@ impl Progress {
             workers: Vec::new(),
             ended_before: 0,
             earlier_ops_per_sec: 0.0,
+            last_ops_per_sec: 0.0,
             has_hinted_at_records: false,
             has_hinted_at_load: false,
         }
@@ -95,13 +101,21 @@ impl Progress {
             .resize(config.threads.max(self.workers.len()), (0, 0));
         self.workers[report.worker] = (report.ended, report.left);
         // All workers report at about the same time, so only the reports of worker 0 can cause a line.
-        if report.worker > 0 || now < self.began + ESTIMATE_TIME {
+        if report.worker > 0 {
             return None;
         }
         let ended = self.ended();
         let left: u64 = self.workers.iter().map(|(_, left)| left).sum();
         let secs = (now - self.began).as_secs_f64();
-        if let Some(hint) = self.hint(config, ended as f64 / secs) {
+        let ops_per_sec = ended as f64 / secs;
+        let is_rising =
+            ops_per_sec > RISE_MIN * mem::replace(&mut self.last_ops_per_sec, ops_per_sec);
+        if now < self.began + ESTIMATE_TIME {
+            return None;
+        }
+        // On a distant store the batches of the loading need seconds to grow.
+        let is_too_early = is_rising && self.is_loading();
+        if !is_too_early && let Some(hint) = self.hint(config, ops_per_sec) {
             return Some(hint);
         }
         // Loading and the workload have their own line for each second.
@@ -202,6 +216,10 @@ mod tests {
 
     /// The lines of a step that ends 100 operations per second, for 5 s.
     fn lines(flags: &str, step: Activity) -> Vec<String> {
+        lines_of(flags, step, |secs| 100 * secs)
+    }
+
+    fn lines_of(flags: &str, step: Activity, ended_by: fn(u64) -> u64) -> Vec<String> {
         let words = format!("batchkv-client --threads 1 {flags}");
         let config = Config::new(&Args::parse_from(words.split_whitespace()).run).unwrap();
         let began = Instant::now();
@@ -212,8 +230,8 @@ mod tests {
             let report = WorkerProgress {
                 worker: 0,
                 last_answer: now,
-                ended: 100 * secs,
-                left: 1000 - 100 * secs,
+                ended: ended_by(secs),
+                left: 1000 - ended_by(secs),
             };
             progress.take(&config, report, now)
         };
@@ -241,6 +259,7 @@ mod tests {
             "{hint}"
         );
         assert!(lines("--records 500", Activity::Load).is_empty());
+        assert!(lines_of("", Activity::Load, |secs| 3_u64.pow(secs as u32)).is_empty());
     }
 
     #[test]
