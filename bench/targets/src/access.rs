@@ -219,7 +219,7 @@ impl StoreAccess {
             Err(fault) if !fault.is_loss => Err(fault),
             Err(fault) if self.known_host.get().is_some_and(|known| known == host) => {
                 Err(Fault::new(format!(
-                    "{fault}, although {host} has answered before: does it serve several connections at once?"
+                    "{fault}, although {host} has answered before: does it serve several connections at once? Try fewer --connections"
                 )))
             }
             // Other programs do not answer, or close the connection.

@@ -25,6 +25,9 @@ const READ_BYTES: usize = 64 << 10;
 pub(crate) const PROBE_ATTEMPTS: u32 = 12;
 /// Each failed attempt lengthens the pause before the next one by this time.
 pub(crate) const PROBE_PAUSE: Duration = Duration::from_millis(10);
+/// The likely causes of a reply that does not fit its command.
+pub(crate) const OUT_OF_STEP: &str =
+    "another protocol, or answers out of order, which --target-options serial avoids";
 /// A message has at most this many characters of a store's error.
 const ERROR_CHARS_MAX: usize = 200;
 
@@ -82,7 +85,7 @@ impl Fault {
     pub(crate) fn foreign(store: &str, received: &[u8]) -> Self {
         let text = String::from_utf8_lossy(&received[..received.len().min(40)]);
         Self::new(format!(
-            "its answer {text:?} is not what {store} answers here: another protocol, or answers out of order"
+            "its answer {text:?} is not what {store} answers here: {OUT_OF_STEP}"
         ))
     }
 }

@@ -59,6 +59,9 @@ impl Run {
             for warning in checked.with_context(|| format!("{target} cannot be measured"))? {
                 warn(&warning);
             }
+            if let Some(text) = self.diagnosis(target, Occasion::Connect).await {
+                warn(&format!("the run on {target} will probably fail.\n{text}"));
+            }
         }
         Ok(())
     }

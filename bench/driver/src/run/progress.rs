@@ -45,7 +45,8 @@ pub(super) struct Progress {
     ended_before: u64,
     /// The rate of the step before, for a store that has not answered in this one.
     earlier_ops_per_sec: f64,
-    /// The mean rate of the step at the report before.
+    /// The step's ended operations and its mean rate, at the report before.
+    last_ended: u64,
     last_ops_per_sec: f64,
     has_hinted_at_records: bool,
     has_hinted_at_load: bool,
@@ -60,6 +61,7 @@ impl Progress {
             workers: Vec::new(),
             ended_before: 0,
             earlier_ops_per_sec: 0.0,
+            last_ended: 0,
             last_ops_per_sec: 0.0,
             has_hinted_at_records: false,
             has_hinted_at_load: false,
@@ -68,7 +70,9 @@ impl Progress {
 
     pub(super) fn begin(&mut self, step: Activity, now: Instant) {
         let ended = self.ended();
-        self.earlier_ops_per_sec = ended as f64 / (now - self.began).as_secs_f64();
+        if ended > 0 {
+            self.earlier_ops_per_sec = ended as f64 / (now - self.began).as_secs_f64();
+        }
         self.step = step;
         self.began = now;
         self.shown = self.began;
@@ -110,12 +114,13 @@ impl Progress {
         let ops_per_sec = ended as f64 / secs;
         let is_rising =
             ops_per_sec > RISE_MIN * mem::replace(&mut self.last_ops_per_sec, ops_per_sec);
+        let is_stalled = ended == mem::replace(&mut self.last_ended, ended);
         if now < self.began + ESTIMATE_TIME {
             return None;
         }
         // On a distant store the batches of the loading need seconds to grow.
-        let is_too_early = is_rising && self.is_loading();
-        if !is_too_early && let Some(hint) = self.hint(config, ops_per_sec) {
+        let is_unsteady = (is_rising || is_stalled) && self.is_loading();
+        if !is_unsteady && let Some(hint) = self.hint(config, ops_per_sec) {
             return Some(hint);
         }
         // Loading and the workload have their own line for each second.
@@ -146,7 +151,8 @@ impl Progress {
         } else {
             self.earlier_ops_per_sec
         };
-        if self.step == Activity::Workload && ops_per_sec > 0.0 && !self.has_hinted_at_load {
+        let has_workload = matches!(self.step, Activity::Workload | Activity::Draining);
+        if has_workload && ops_per_sec > 0.0 && !self.has_hinted_at_load {
             // Later, a fault of the store would lower the mean rate.
             self.has_hinted_at_load = true;
             return load_hint(config, ops_per_sec);
@@ -260,6 +266,7 @@ mod tests {
         );
         assert!(lines("--records 500", Activity::Load).is_empty());
         assert!(lines_of("", Activity::Load, |secs| 3_u64.pow(secs as u32)).is_empty());
+        assert!(lines_of("", Activity::Load, |_| 400).is_empty());
     }
 
     #[test]

@@ -14,6 +14,8 @@ use super::listeners;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// After this time the user learns why the run has not begun.
 const NOTICE_TIME: Duration = Duration::from_secs(3);
+/// The first probe waits this long for a reply. After each silence the next probe waits twice as long, for a slow store.
+const SILENCE_TIME_MIN: Duration = Duration::from_millis(1500);
 /// Shorter than the target's own time limit, whose message suspects a wrong port.
 const CHECK_TIME: Duration = Duration::from_millis(2500);
 const CURE: &str = "make it listen on the {address} and {port} of its command";
@@ -34,7 +36,13 @@ pub(super) async fn wait(
 ) -> anyhow::Result<()> {
     let began = Instant::now();
     let mut has_notified = false;
-    while let Some(fault) = obstacle(address, last_breach).await? {
+    let mut silence_time = SILENCE_TIME_MIN;
+    let mut probed = began;
+    while let Some(fault) = obstacle(address, silence_time, last_breach).await? {
+        if probed.elapsed() >= silence_time {
+            let left = Duration::from_secs(limit_secs.into()).saturating_sub(began.elapsed());
+            silence_time = (2 * silence_time).min(left).max(SILENCE_TIME_MIN);
+        }
         if began.elapsed().as_secs() >= limit_secs.into() {
             bail!(
                 "the store did not answer at {address} within {limit_secs} s (ready-secs): {}",
@@ -49,6 +57,7 @@ pub(super) async fn wait(
             ));
         }
         sleep(RETRY_PAUSE).await;
+        probed = Instant::now();
     }
     let listeners = listeners::of(&Descendants::now()?.ids);
     if let Some(open) = listeners.iter().find(|it| it.ip().is_unspecified()) {
@@ -62,11 +71,15 @@ pub(super) async fn wait(
 /// The reason why the store is not ready; `None` if it is.
 async fn obstacle(
     address: &StoreAddress,
+    silence_time: Duration,
     last_breach: &RefCell<Option<String>>,
 ) -> anyhow::Result<Option<String>> {
     let target = target(address)?;
     Ok(
-        match target.try_contract(Occasion::Start, 0, |_| ()).await {
+        match target
+            .try_contract(Occasion::Start { silence_time }, 0, |_| ())
+            .await
+        {
             Diagnosis::NoReply(text) => {
                 last_breach.replace(Some(text.clone()));
                 Some(format!("it does not answer as it must.\n{text}"))

@@ -46,7 +46,7 @@ fn is_diagnosed_and_cured(flaws: &[Flaw], words: &[&str], cure: &str) {
             .lock()
             .unwrap()
             .iter()
-            .all(|(_, key)| key.starts_with("batchkv-probe"))
+            .all(|(_, key)| key.starts_with("batchkv-"))
     );
     let (code, text) = measure(&UnfinishedStore::start(flaws), &format!("{flags} {cure}"));
     assert_eq!(code, 0, "{text}");
@@ -72,6 +72,11 @@ fn a_store_that_needs_whole_commands_needs_serial() {
     is_diagnosed_and_cured(
         &[Flaw::WholeCommandsPerRead],
         &["in two pieces", "then   def\\r\\n"],
+        "--target-options serial",
+    );
+    is_diagnosed_and_cured(
+        &[Flaw::DropsRemainder],
+        &["clears its buffer"],
         "--target-options serial",
     );
 }
@@ -127,13 +132,14 @@ fn a_breach_without_a_cure_says_so() {
 #[test]
 fn a_silent_store_gets_its_likely_cause_while_the_client_waits() {
     use std::io::{BufRead, BufReader};
-    for (flaw, started, cure) in [
+    for (flaw, flags, cure) in [
         (Flaw::OneConnection, STARTED, "--connections 1"),
+        (Flaw::OneConnection, "--connections 2", "--connections 1"),
         (Flaw::OneCommandPerRead, "", "--target-options serial"),
     ] {
         let store = UnfinishedStore::start(&[flaw]);
         let mut program =
-            crate::harness::program(&format!("--target {} {QUICK} {started}", store.url));
+            crate::harness::program(&format!("--target {} {QUICK} {flags}", store.url));
         let mut running = program.spawn().unwrap();
         let mut lines = BufReader::new(running.stdout.take().unwrap()).lines();
         let is_told = lines.any(|line| line.unwrap() == format!("{CURE}{cure}"));
@@ -235,7 +241,7 @@ fn probes_stay_below_the_prefix_leave_no_key_and_write_nothing_in_a_run_that_onl
     let log = std::mem::take(&mut *store.log.lock().unwrap());
     assert!(
         log.iter()
-            .any(|(name, key)| name == "SET" && key.starts_with("bench:batchkv-probe"))
+            .any(|(name, key)| name == "SET" && key.starts_with("bench:batchkv-"))
     );
     assert!(log.iter().all(|(_, key)| key.starts_with("bench:")));
     let (code, text) = measure(&store, &format!("{flags} {STARTED} --no-load --workload C"));

@@ -123,7 +123,11 @@ fn honest_servers_are_not_blamed_for_deletes() {
 
 #[test]
 fn damaged_values_are_found() {
-    caught(Lie::DamagesValues, "", &["checksum does not fit"]);
+    caught(
+        Lie::DamagesValues,
+        "",
+        &["the first wrong byte is at offset"],
+    );
 }
 
 #[test]
@@ -131,7 +135,7 @@ fn references_hide_neither_damaged_nor_stale_values() {
     caught(
         Lie::DamagesValues,
         "--dedup-answers",
-        &["checksum does not fit"],
+        &["the first wrong byte is at offset"],
     );
     caught(
         Lie::FreezesTheHottest,

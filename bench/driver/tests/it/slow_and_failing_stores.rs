@@ -171,7 +171,7 @@ fn the_trial_of_the_load_sends_no_put_in_place_of_a_delete() {
     let log = store.log.lock().unwrap();
     assert!(
         log.iter()
-            .all(|(name, key)| name != "SET" || key.starts_with("batchkv-probe"))
+            .all(|(name, key)| name != "SET" || key.starts_with("batchkv-"))
     );
 }
 

@@ -14,6 +14,7 @@ use crate::verdict::CheckedRule;
 pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     verdict_lines::write_all(summary, lines);
     overview::operations(summary, lines);
+    overview::failures(extension, lines);
     latency(summary, extension, lines);
     overview::bottleneck(summary, extension, lines);
     overview::checks(summary, lines);

@@ -35,9 +35,7 @@ pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut
 
 fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     operations(summary, lines);
-    if let Some(share) = extension.failed_share {
-        lines.add("failed", failures_in_words(share));
-    }
+    failures(extension, lines);
     if let Some(latency) = &summary.latency_us {
         lines.add("latency", percentiles(latency));
         own_queue(summary, lines);
@@ -55,6 +53,12 @@ fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     let cluster = summary.cluster.iter();
     for cluster in cluster.filter(|cluster| cluster.has_retries()) {
         lines.add("cluster", cluster.retries_in_words());
+    }
+}
+
+pub(super) fn failures(extension: &SummaryExtension, lines: &mut Lines) {
+    if let Some(share) = extension.failed_share {
+        lines.add("failed", failures_in_words(share));
     }
 }
 

@@ -268,7 +268,7 @@ impl<P: StoreProtocol> Attempt<P> {
             known_cause: self
                 .protocol
                 .take_refusal()
-                .filter(|_| transfer.has_final_error),
+                .filter(|_| transfer.has_final_error && matches!(rule, Rule::LongValue { .. })),
             earlier_set: self.last_set.clone().filter(|_| is_lone_get),
             sent: transfer.commands[shown.clone()].to_vec(),
             late_bytes: exchange.late_bytes,

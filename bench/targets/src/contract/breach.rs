@@ -79,6 +79,9 @@ impl Breach {
         {
             return cause;
         }
+        if self.symptom == Symptom::Malformed && self.rule == Rule::Pipeline {
+            return "the server replies to a later command first, or takes each read from its socket for one command";
+        }
         self.rule.usual_cause(!self.came.is_empty())
     }
 
@@ -101,7 +104,7 @@ impl Breach {
     fn sent_lines(&self) -> Vec<(&'static str, String)> {
         let (first, commands) = self.place;
         if self.late_bytes > 0 {
-            let whole = &self.sent[0];
+            let whole = self.sent.concat();
             let (early, late) = whole.split_at(whole.len() - self.late_bytes);
             return vec![("sent", shown(early)), ("then", shown(late))];
         }
@@ -150,7 +153,9 @@ pub(super) fn report<'a>(
     let cures: Option<Vec<Cure>> = breaches.map(|it| it.rule.cure()).collect();
     match cures.and_then(|cures| flags(&cures, access)) {
         Some(flags) => text + "To get a figure anyway, run with: " + &flags,
-        None => text + "No flag avoids this rule; docs/your-store.md has all rules.",
+        None => {
+            text + "No flag avoids this rule; docs/your-store.md has all rules. The server's log may say more."
+        }
     }
 }
 

@@ -33,7 +33,13 @@ const HANG_UP_REPEATS: usize = 2;
 #[non_exhaustive]
 pub enum Occasion {
     /// The store is starting: only whether it answers a get, on two connections in turn.
-    Start,
+    Start {
+        /// After this time without a byte, a trial counts as silent.
+        silence_time: Duration,
+    },
+    /// A running store, before its run: only the gets of a missing key, and on a second connection.
+    /// Its survey would else report a user's values, and its workers would wait without a word.
+    Connect,
     /// All rules that the run needs.
     BeforeRun,
     /// The same rules on a running store, whose run has failed or hangs.
@@ -77,10 +83,13 @@ pub(crate) async fn diagnose<P: StoreProtocol>(
         access,
         protocol,
         occasion,
-        key_start: format!("{}-{id:04x}", access.run().probe_key()),
+        key_start: format!("{}batchkv-{id:04x}", access.run().key_prefix),
         is_direct: access.endpoint.is_direct(),
         attempts: 0,
-        suspicion_time: SUSPICION_TIME,
+        suspicion_time: match occasion {
+            Occasion::Start { silence_time } => silence_time,
+            _ => SUSPICION_TIME,
+        },
         suspects: Vec::new(),
     };
     let mut trials = trials::of(occasion, access.run(), &access.options);
@@ -112,6 +121,7 @@ struct Examination<'a, P> {
     access: &'a StoreAccess,
     protocol: P,
     occasion: Occasion,
+    /// It is short, because a simple server may limit its keys to 16 bytes.
     key_start: String,
     /// Whether a bare connection to the address reaches the records. If not, it needs a login, or the server that the store names.
     is_direct: bool,
@@ -143,7 +153,8 @@ impl<P: StoreProtocol> Examination<'_, P> {
                 TrialResult::Breach(breach) => *breach,
             };
             // The run's own failure says that a store has stopped answering.
-            if is_first && breach.is_silence() && self.access.has_answered() {
+            if breach.rule == Rule::MissingKey && breach.is_silence() && self.access.has_answered()
+            {
                 return None;
             }
             is_stuck = breach.rule.is_basic();

@@ -14,6 +14,7 @@ pub(super) enum Rule {
     Overwrite,
     Pipeline,
     Pieces,
+    Remainder,
     Order,
     LongValue {
         bytes: usize,
@@ -49,7 +50,9 @@ impl Rule {
             | Self::Set
             | Self::Get
             | Self::Overwrite => None,
-            Self::Pipeline | Self::Pieces | Self::Order => Some(Cure::Option(SERIAL)),
+            Self::Pipeline | Self::Pieces | Self::Remainder | Self::Order => {
+                Some(Cure::Option(SERIAL))
+            }
             Self::LongValue { passed_bytes, .. } => Some(Cure::ValueBytes(passed_bytes)),
             Self::LineEnd | Self::ZeroByte | Self::InvalidText | Self::AnyByte => {
                 Some(Cure::Option(TEXT))
@@ -78,6 +81,9 @@ impl Rule {
             Self::Overwrite => "replace the value of a key",
             Self::Pipeline => "answer commands that arrive together",
             Self::Pieces => "wait for the rest of a command that arrives in two pieces",
+            Self::Remainder => {
+                "keep the first part of a command that arrives together with a whole one"
+            }
             Self::Order => "execute the commands of one connection in their order",
             Self::LongValue { bytes, .. } => return format!("keep a value of {bytes} bytes"),
             Self::LineEnd => "keep a value that contains a line end",
@@ -98,6 +104,9 @@ impl Rule {
             Self::Get => Some(
                 "the server does not store the write, changes its value, or takes an expiry time of 0 for now",
             ),
+            Self::NextConnection => Some(
+                "the server takes different keys for one, for example because it reads them as numbers",
+            ),
             Self::SecondConnection => {
                 Some("each connection or process of the server has its own map")
             }
@@ -109,7 +118,7 @@ impl Rule {
     pub(super) fn usual_cause(self, has_reply: bool) -> &'static str {
         match (self, has_reply) {
             (Self::MissingKey, true) => {
-                "the server has a reply of its own for a missing key, or speaks another protocol"
+                "the server has a reply of its own for a missing key, knows the command only in lower case, or speaks another protocol"
             }
             (Self::MissingKey, false) => {
                 "the server does not flush its replies, fails at a missing key, waits for more input, or speaks another protocol"
@@ -124,11 +133,13 @@ impl Rule {
                 "the server accepts only one connection, or ends or spins when a read finds the connection closed"
             }
             (Self::Set, true) => {
-                "the server has a reply of its own for a write, or expects other words"
+                "the server has a reply of its own for a write, expects other words, or does not take such a key"
             }
-            (Self::Set, false) => "the server does not reply to a write, or waits for more words",
+            (Self::Set, false) => {
+                "the server does not reply to a write, waits for more words, or fails at a key that is no number"
+            }
             (Self::Get, true) => {
-                "the reply lacks the value's length or a line end, or has a wrong length"
+                "the reply has a wrong length, or lacks the length, a line end or memcached's END"
             }
             (Self::Get, false) => {
                 "a write does not release its lock, or the server does not flush a value"
@@ -141,6 +152,9 @@ impl Rule {
             }
             (Self::Pieces, _) => {
                 "the server takes each read from its socket for whole commands, or reads a value with a single call"
+            }
+            (Self::Remainder, _) => {
+                "the server clears its buffer after a command: it must keep the bytes that follow"
             }
             (Self::Order, _) => {
                 "the server executes a pipeline in parallel or from its end, or replies before it applies a write"

@@ -73,8 +73,16 @@ fn get(value: &[u8]) -> TrialCommand {
 pub(super) fn of(occasion: Occasion, run: &RunSettings, options: &Options) -> Vec<Trial> {
     let writes = !run.only_reads;
     let has_order = writes && !options.is_serial;
-    if occasion == Occasion::Start {
+    if matches!(occasion, Occasion::Start { .. }) {
         return vec![missing_key(Vec::new()), Rule::NextConnection.trial([])];
+    }
+    let has_second_connection = !run.has_one_connection || run.has_other_clients;
+    if occasion == Occasion::Connect {
+        let second = has_second_connection.then(|| second_connection(false));
+        return [missing_key(Vec::new())]
+            .into_iter()
+            .chain(second)
+            .collect();
     }
     if occasion == Occasion::AfterRun {
         return has_order.then(|| order(run)).into_iter().collect();
@@ -94,10 +102,10 @@ pub(super) fn of(occasion: Occasion, run: &RunSettings, options: &Options) -> Ve
         trials.extend(binary_values(run.value_bytes_max));
     }
     if !options.is_serial {
-        trials.extend([pipeline(writes), pieces(writes)]);
+        trials.extend([pipeline(writes), pieces(writes), remainder()]);
     }
     trials.extend(has_order.then(|| order(run)));
-    if !run.has_one_connection || run.has_other_clients {
+    if has_second_connection {
         trials.push(second_connection(writes));
     }
     trials
@@ -167,6 +175,14 @@ fn pieces(writes: bool) -> Trial {
     Rule::Pieces.trial(write.into_iter().chain(reads))
 }
 
+/// Sends a whole get together with the first half of another.
+fn remainder() -> Trial {
+    Rule::Remainder.trial([Exchange {
+        late_bytes: 8,
+        ..Rule::Remainder.exchange([MISS, MISS])
+    }])
+}
+
 fn order(run: &RunSettings) -> Trial {
     let mut exchanges = Vec::from(Rule::Overwrite.set_then_get(b"first"));
     exchanges.extend(Rule::Overwrite.set_then_get(b"second"));
@@ -219,7 +235,7 @@ mod tests {
             ..RunSettings::default()
         };
         for occasion in [
-            Occasion::Start,
+            Occasion::Connect,
             Occasion::BeforeRun,
             Occasion::Trouble,
             Occasion::AfterRun,

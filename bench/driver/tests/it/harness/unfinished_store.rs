@@ -19,6 +19,8 @@ pub enum Flaw {
     OneCommandPerRead,
     /// Replies with an error if a read ends inside a command.
     WholeCommandsPerRead,
+    /// Drops an incomplete command that follows a whole one, and then closes the connection.
+    DropsRemainder,
     /// Executes the commands of a read from the last to the first.
     ReversedPipeline,
     /// Cuts a value at its first line end.
@@ -130,7 +132,10 @@ impl UnfinishedStore {
                 input.clear();
             }
             stream.write_all(&replies.concat())?;
-            if self.has(Flaw::ClosesAfterEachReply) {
+            let has_remainder = !replies.is_empty() && !input.is_empty();
+            if self.has(Flaw::ClosesAfterEachReply)
+                || (self.has(Flaw::DropsRemainder) && has_remainder)
+            {
                 break;
             }
         }

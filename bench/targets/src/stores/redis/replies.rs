@@ -3,7 +3,7 @@
 use batchkv_protocol::{Answer, Refusal};
 
 use super::errors::fault;
-use crate::store::{Fault, Parsed, Reply};
+use crate::store::{Fault, OUT_OF_STEP, Parsed, Reply};
 use crate::text::{line, number, short_value, value, value_length};
 use crate::update::AnswerBuffer;
 
@@ -132,7 +132,7 @@ impl ExpectedReplies {
 fn unexpected(command: &str, due: &str, head: &[u8]) -> Fault {
     let came = head[..head.len().min(SHOWN_BYTES_MAX)].escape_ascii();
     Fault::new(format!(
-        "it answers a {command} with \"{came}\" instead of {due}: a refusal of its own, another protocol, or answers out of order"
+        "it answers a {command} with \"{came}\" instead of {due}: a refusal of its own, {OUT_OF_STEP}"
     ))
 }
 
