@@ -67,10 +67,11 @@ impl Run {
     }
 
     async fn try_contract(&mut self, target: &Target) -> anyhow::Result<()> {
+        let id = self.next_probe_id();
         let diagnosis = tokio::select! {
             // A probe may end the store, and with it the launcher ends this client.
             biased;
-            diagnosis = target.try_contract(Occasion::BeforeRun, self.probe_id(), warn) => diagnosis,
+            diagnosis = target.try_contract(Occasion::BeforeRun, id, warn) => diagnosis,
             () = self.signals.next() => bail!("interrupted before the run began"),
         };
         match self.take_diagnosis(diagnosis) {
@@ -79,9 +80,10 @@ impl Run {
         }
     }
 
-    /// The store's shards and clients must not share a probe's key.
-    fn probe_id(&self) -> u16 {
-        (self.outcome.run as u16).wrapping_add(self.config.member.client as u16)
+    /// A store without deletes keeps the probes' keys, so each diagnosis needs new ones.
+    fn next_probe_id(&mut self) -> u16 {
+        self.diagnoses += 1;
+        (self.outcome.run as u16).wrapping_add(self.diagnoses as u16)
     }
 
     /// Returns the text of a breach that allows no run. A wrong order allows one, and makes it INVALID.
@@ -105,7 +107,9 @@ impl Run {
         {
             return None;
         }
-        let diagnosis = target.try_contract(occasion, self.probe_id(), warn).await;
+        let diagnosis = target
+            .try_contract(occasion, self.next_probe_id(), warn)
+            .await;
         self.has_diagnosis = !matches!(diagnosis, Diagnosis::Kept | Diagnosis::NotTried);
         self.take_diagnosis(diagnosis)
     }

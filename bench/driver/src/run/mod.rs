@@ -161,6 +161,8 @@ struct Run {
     /// Whether a stall has led to a trial of the contract, and whether any trial has found a breach.
     has_stalled: bool,
     has_diagnosis: bool,
+    /// How often this client has tried a store's contract.
+    diagnoses: usize,
     outcome: RunOutcome,
 }
 
@@ -186,6 +188,7 @@ impl Run {
             store_errors: HashSet::new(),
             has_stalled: false,
             has_diagnosis: false,
+            diagnoses: 0,
             outcome: RunOutcome {
                 run: id,
                 ..RunOutcome::default()

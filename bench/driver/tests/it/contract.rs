@@ -1,5 +1,6 @@
 //! The trials of a store's contract: each breach gets its cause, and the flags in the message give a figure.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use crate::harness::client;
@@ -181,6 +182,21 @@ fn one_hang_up_during_the_trials_breaks_no_rule() {
         let (code, text) = measure(&store, &format!("{QUICK} {STARTED}"));
         assert_eq!(code, 0, "{text}");
     }
+}
+
+#[test]
+fn each_diagnosis_has_keys_of_its_own() {
+    let store = UnfinishedStore::start(&[]);
+    assert_eq!(measure(&store, QUICK).0, 0);
+    let log = store.log.lock().unwrap();
+    let is_first_trial = |key: &&String| key.starts_with("batchkv-") && key.ends_with("-1");
+    let keys: HashSet<_> = log
+        .iter()
+        .map(|(_, key)| key)
+        .filter(is_first_trial)
+        .collect();
+    // One diagnosis precedes the run, and one follows it.
+    assert_eq!(keys.len(), 2, "{keys:?}");
 }
 
 #[test]
