@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 from mock_runs import MockRuns
 
-from bench.launcher.study import main
+from bench.launcher.study.engine.study import execute
+from bench.launcher.study.grid_studies import arguments
+from bench.launcher.study.grid_studies.grid import Grid
 
 
 @pytest.fixture
@@ -20,7 +22,9 @@ def mine(tmp_path: Path) -> str:
 
 def sweep(runs: MockRuns, *axes: str, flags: tuple[str, ...] = ()) -> list[dict]:
     own = ["--studies", str(runs.studies), "--no-report", "--pause", "0", "--repetitions", "2"]
-    assert main.main(["sweep", *axes, *own, "--", "--local", "--bin-dir", str(runs.programs), *flags]) == 0
+    words = ["sweep", *axes, *own, "--", "--local", "--bin-dir", str(runs.programs), *flags]
+    # The study's `main` would block SIGHUP in this process, and in the launchers of all later tests.
+    assert execute(Grid(arguments.parse(words))) == 0
     return [json.loads(line) for line in (runs.studies / "sweep/results.jsonl").read_text().splitlines()]
 
 
