@@ -265,7 +265,7 @@ impl<P: StoreProtocol> Opener<P> for StoreAccess {
     }
 }
 
-/// The store had answered a get before it received this optional command, and no longer does.
+/// The store answered a get before this optional command, but not after it.
 fn stopped_by(command: &str, fault: &Fault, options: &Options) -> Fault {
     Fault::breach(format!(
         "The store must survive a command that it does not know.\n  \

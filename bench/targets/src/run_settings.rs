@@ -18,6 +18,8 @@ pub struct RunSettings {
     pub has_conditional_puts: bool,
     /// The run writes no record, so no probe may write one.
     pub only_reads: bool,
+    /// The run writes records that have a value.
+    pub overwrites: bool,
     /// The start of all keys of the run, and of the probes' keys.
     pub key_prefix: String,
     /// The length of the run's longest value.
@@ -29,7 +31,7 @@ pub struct RunSettings {
 }
 
 impl RunSettings {
-    /// The key with which the relay tries a store's commands. It never gets a value, and other probes' keys begin with it.
+    /// The key with which the relay tries a store's commands. It never gets a value.
     pub(crate) fn probe_key(&self) -> String {
         format!("{}batchkv-probe", self.key_prefix)
     }

@@ -146,8 +146,7 @@ impl Config {
         if hosts.len() > 1 && spec.mix().share(Kind::Scan) > 0.0 {
             return Err(mix_flag.wrong(SCANS_NEED));
         }
-        let is_open = load.origin == LoadOrigin::Default && args.default_batch_size.is_none();
-        let has_load_trial = is_open && !targets.is_empty();
+        let has_load_trial = load.is_open && !targets.is_empty();
         let window = load.window;
         Ok(Self {
             hosts,

@@ -65,6 +65,8 @@ pub(crate) fn batch_size_min(spec: &Spec) -> usize {
 pub(super) struct LoadSize {
     pub(super) origin: LoadOrigin,
     pub(super) reduction: Option<Reduction>,
+    /// Whether no flag and no study has fixed the batch size.
+    pub(super) is_open: bool,
     pub(super) tasks: u32,
     pub(super) batch_size: usize,
     pub(super) window: usize,
@@ -83,6 +85,7 @@ impl LoadSize {
         let mut load = Self {
             origin: LoadOrigin::Flags,
             reduction: None,
+            is_open: false,
             tasks: tasks.unwrap_or(STANDARD_TASKS),
             batch_size: batch_size.unwrap_or(STANDARD_BATCH_SIZE),
             window: args.window.unwrap_or(1),
@@ -140,6 +143,7 @@ impl LoadSize {
         Self {
             origin: LoadOrigin::Default,
             reduction,
+            is_open: args.default_batch_size.is_none(),
             tasks: tasks.max(connections),
             batch_size,
             window: 1,

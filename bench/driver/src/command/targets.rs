@@ -52,6 +52,7 @@ pub(super) fn of_run(args: &RunArgs, spec: &Spec) -> Result<Vec<Target>, ConfigE
     settings.has_deletes = spec.mix().share(Kind::Delete) > 0.0;
     settings.has_conditional_puts = spec.mix().share(Kind::CompareAndSet) > 0.0;
     settings.only_reads = only_reads(args, spec);
+    settings.overwrites = overwrites(args, spec);
     settings.key_prefix = spec.keys().prefix().unwrap_or_default().to_owned();
     settings.value_bytes_max = spec.value_sizes().bytes_max();
     settings.has_one_connection = args.connections == Some(1);
@@ -66,6 +67,12 @@ fn only_reads(args: &RunArgs, spec: &Spec) -> bool {
         .into_iter()
         .any(|kind| !is_read(kind) && spec.mix().share(kind) > 0.0);
     args.no_load && !has_writes && !args.cache && args.check_linearizability.is_none()
+}
+
+fn overwrites(args: &RunArgs, spec: &Spec) -> bool {
+    let kinds = [Kind::Update, Kind::ReadModifyWrite, Kind::CompareAndSet];
+    let has_updates = kinds.into_iter().any(|kind| spec.mix().share(kind) > 0.0);
+    has_updates || args.cache || args.check_linearizability.is_some()
 }
 
 /// See `Config::started_store`.

@@ -10,9 +10,11 @@ use crate::command::config::Config;
 use crate::load::worker::Worker;
 
 /// The requests of a worker together have the operations of this time.
-const QUEUE_TIME: Duration = Duration::from_millis(500);
+const QUEUE_TIME_MIN: Duration = Duration::from_millis(500);
 /// On a distant store they have those of so many round trips, or the batches could never grow.
 const QUEUE_ROUND_TRIPS: u32 = 3;
+/// A longer round trip was probably a single pause of the store.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The worker's count of ended operations at an instant.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +39,7 @@ impl BatchRamp {
     pub(super) fn new(config: &Config, worker: &Worker, steps_max: usize) -> Self {
         let tasks = (config.loading_tasks as usize).div_ceil(config.threads);
         let requests = tasks * config.loading_window * config.hosts.len();
-        Self::from(
+        Self::starting_at(
             clock::now(),
             worker.stats.borrow().ended,
             requests,
@@ -45,7 +47,7 @@ impl BatchRamp {
         )
     }
 
-    fn from(at: Instant, ended: u64, requests: usize, steps_max: usize) -> Self {
+    fn starting_at(at: Instant, ended: u64, requests: usize, steps_max: usize) -> Self {
         let start = Reading { at, ended };
         Self {
             older: start,
@@ -62,7 +64,8 @@ impl BatchRamp {
             return 1;
         }
         let round_trips = QUEUE_ROUND_TRIPS * (now - self.older.at);
-        let queue_time = *self.queue_time.get_or_insert(QUEUE_TIME.max(round_trips));
+        let bounded = round_trips.clamp(QUEUE_TIME_MIN, QUEUE_TIME_MAX);
+        let queue_time = *self.queue_time.get_or_insert(bounded);
         if now - self.newer.at >= queue_time / 4 && ended > self.newer.ended {
             self.older = self.newer;
             self.newer = Reading { at: now, ended };
@@ -77,11 +80,11 @@ impl BatchRamp {
 mod tests {
     use super::*;
 
-    /// The sizes of a task's batches, beside three equal tasks. A task fills each batch while the one before is in flight.
+    /// The batch sizes of one of four equal tasks. A task fills each batch while the one before is in flight.
     fn sizes(ops_per_sec: f64, latency_secs: f64) -> Vec<usize> {
         let mut now = Instant::now();
         let mut ended = 7;
-        let mut ramp = BatchRamp::from(now, ended, 4, 1024);
+        let mut ramp = BatchRamp::starting_at(now, ended, 4, 1024);
         let mut sizes = vec![ramp.steps(ended, now)];
         for sent in 0..20 {
             sizes.push(ramp.steps(ended, now));

@@ -1,4 +1,7 @@
-//! Tries another store's contract: before the run if the launcher has started the store, and else when the run has trouble.
+//! Tries another store's contract.
+//!
+//! A store that the launcher has started gets all trials before the run. A running store gets two gets before the run, all trials
+//! when the run has trouble, and else the trial of the order after the run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,18 +102,19 @@ impl Run {
         }
     }
 
-    /// A running store gets one diagnosis in a run, by client 0.
+    /// Client 0 tries a running store. The run's trouble gets only one explanation.
     async fn diagnosis(&mut self, target: &Target, occasion: Occasion) -> Option<String> {
-        if self.config.started_store.is_some()
-            || self.has_diagnosis
-            || self.config.member.client > 0
-        {
+        let is_own_job = self.config.started_store.is_none() && self.config.member.client == 0;
+        let is_trouble = occasion == Occasion::Trouble;
+        let is_known = self.outcome.wrong_order.is_some() || (is_trouble && self.has_diagnosis);
+        if !is_own_job || is_known {
             return None;
         }
         let diagnosis = target
             .try_contract(occasion, self.next_probe_id(), warn)
             .await;
-        self.has_diagnosis = !matches!(diagnosis, Diagnosis::Kept | Diagnosis::NotTried);
+        let has_breach = !matches!(diagnosis, Diagnosis::Kept | Diagnosis::NotTried);
+        self.has_diagnosis |= is_trouble && has_breach;
         self.take_diagnosis(diagnosis)
     }
 

@@ -1,8 +1,8 @@
 //! Fits the default load to another store's speed, so that the run ends soon after its window.
 //!
 //! Before the warm-up, each task sends one batch, and then larger ones. A store that answers the usual load within [`DRAIN_TIME_MAX`]
-//! keeps it. Only a round that really took longer reduces the load. If it surprises, it is repeated, because a store may pause once.
-//! All clients use the time of the slowest, so they decide alike.
+//! keeps it. Only a round that really took longer reduces the load. An unexpectedly slow round is repeated, because a store may
+//! pause once. All clients use the time of the slowest, so they decide alike.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -44,38 +44,39 @@ fn decide(tried: usize, took: Duration, least: usize, usual: usize) -> Decision 
 }
 
 impl Run {
-    /// `None` when the run ends early.
-    pub(super) async fn fit_load_to_store(&mut self) -> Option<()> {
+    /// Reduces the batches if the store is slow.
+    pub(super) async fn fit_load_to_store(&mut self) {
         let least = batch_size_min(&self.config.spec);
         let usual = self.config.batch_size;
-        if !self.config.has_load_trial {
-            return Some(());
-        }
         let mut tried = least;
         let mut expected = Duration::ZERO;
-        loop {
-            let mut took = self.trial_round(tried).await?;
-            if took > DRAIN_TIME_MAX && took > 2 * expected {
-                took = took.min(self.trial_round(tried).await?);
-            }
+        while let Some(took) = self.confirmed_round(tried, expected).await {
             match decide(tried, took, least, usual) {
                 Decision::Try(next) => {
                     expected = DRAIN_TIME_MAX.min(took * (next / tried) as u32);
                     tried = next;
                 }
-                Decision::Keep => return Some(()),
+                Decision::Keep => return,
                 Decision::Reduce(batch_size) => {
                     self.reduce_batches(batch_size);
-                    say(format_args!(
+                    return say(format_args!(
                         "{}: it needed {:.1} s for batches of {}",
                         self.config.load_text(),
                         took.as_secs_f64(),
                         grouped(tried as u64),
                     ));
-                    return Some(());
                 }
             }
         }
+    }
+
+    /// The time of a round. One that is far slower than `expected` is repeated. `None` when the run ends early.
+    async fn confirmed_round(&mut self, batch_size: usize, expected: Duration) -> Option<Duration> {
+        let took = self.trial_round(batch_size).await?;
+        if took > DRAIN_TIME_MAX && took > 2 * expected {
+            return Some(took.min(self.trial_round(batch_size).await?));
+        }
+        Some(took)
     }
 
     /// The time that the slowest client needs for batches of this size.

@@ -158,7 +158,7 @@ struct Run {
     progress: Progress,
     /// The errors of another store that the terminal has shown.
     store_errors: HashSet<String>,
-    /// Whether a stall has led to a trial of the contract, and whether any trial has found a breach.
+    /// Whether a stall has led to a trial of the contract, and whether a breach has explained the run's trouble.
     has_stalled: bool,
     has_diagnosis: bool,
     /// How often this client has tried a store's contract.
@@ -213,7 +213,12 @@ impl Run {
             }
         }
         self.meet(BarrierPoint::LOADED).await?;
-        self.fit_load_to_store().await?;
+        if self.config.has_load_trial {
+            self.fit_load_to_store().await;
+            if self.is_ending() {
+                return None;
+            }
+        }
         self.progress.begin(Activity::Workload, Instant::now());
         self.command(Command::Run);
         let warm = Instant::now() + Duration::from_secs(self.config.warmup_secs);

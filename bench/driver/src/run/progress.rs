@@ -12,14 +12,14 @@ use crate::terminal::{counted, grouped};
 const LINE_PAUSE: Duration = Duration::from_secs(2);
 /// A rate is estimated only after this time.
 const ESTIMATE_TIME: Duration = Duration::from_secs(2);
-/// A mean rate that grows by this factor between two reports allows no estimate yet.
+/// While the mean rate grows by this factor between two reports, the time for loading is not estimated.
 const RISE_MIN: f64 = 1.3;
 /// Loading that needs longer gets a hint. The hint's records load within a sixth of this time.
 const LOADING_SECS_MAX: f64 = 60.0;
 /// A load that needs longer for its answers gets a hint.
 const DRAINING_SECS_MAX: f64 = 10.0;
 
-/// The steps of a run, as the lines name them.
+/// The steps of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
     Survey,
@@ -31,6 +31,21 @@ pub(super) enum Activity {
     Reread,
     /// It ends by the clock, so its planned operations say nothing about its length.
     Closing,
+}
+
+impl Activity {
+    /// The first word of a line of progress; `None` if the step has another line for each second.
+    fn label(self) -> Option<&'static str> {
+        match self {
+            Self::Survey => Some("survey"),
+            Self::Trial => Some("trial"),
+            Self::Draining => Some("draining"),
+            Self::Audit => Some("audit"),
+            Self::Reread => Some("reread"),
+            Self::Closing => Some("closing"),
+            Self::Load | Self::Workload => None,
+        }
+    }
 }
 
 /// The progress of all workers in the current step.
@@ -45,7 +60,7 @@ pub(super) struct Progress {
     ended_before: u64,
     /// The rate of the step before, for a store that has not answered in this one.
     earlier_ops_per_sec: f64,
-    /// The step's ended operations and its mean rate, at the report before.
+    /// The previous report's count of ended operations, and its mean rate.
     last_ended: u64,
     last_ops_per_sec: f64,
     has_hinted_at_records: bool,
@@ -123,13 +138,11 @@ impl Progress {
         if !is_unsteady && let Some(hint) = self.hint(config, ops_per_sec) {
             return Some(hint);
         }
-        // Loading and the workload have their own line for each second.
-        if matches!(self.step, Activity::Load | Activity::Workload) || now < self.shown + LINE_PAUSE
-        {
+        let step = self.step.label()?;
+        if now < self.shown + LINE_PAUSE {
             return None;
         }
         self.shown = now;
-        let step = format!("{:?}", self.step).to_lowercase();
         let line = format!(
             "{step:<8} {secs:>4.0} s  {:>14} operations done",
             grouped(ended)

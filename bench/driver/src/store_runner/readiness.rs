@@ -123,3 +123,35 @@ fn cause(address: &StoreAddress, fault: &str) -> anyhow::Result<String> {
         listeners.join(" and ")
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, Read, Write};
+    use std::net::{TcpListener, TcpStream};
+    use std::thread;
+
+    use super::*;
+
+    fn answer_slowly(mut stream: TcpStream) -> io::Result<()> {
+        while stream.read(&mut [0; 1024])? > 0 {
+            thread::sleep(SILENCE_TIME_MIN + Duration::from_millis(200));
+            stream.write_all(b"$-1\r\n")?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "current_thread")]
+    #[ignore = "full tier"]
+    async fn a_store_that_is_slower_than_the_first_probe_becomes_ready() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = format!("redis://{}", listener.local_addr().unwrap());
+        thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                thread::spawn(|| answer_slowly(stream));
+            }
+        });
+        let last_breach = RefCell::new(None);
+        let ready = wait(&address.parse().unwrap(), 120, &last_breach, |_| ()).await;
+        ready.unwrap();
+    }
+}

@@ -41,14 +41,8 @@ fn is_diagnosed_and_cured(flaws: &[Flaw], words: &[&str], cure: &str) {
             &format!("{CURE}{cure}\n"),
         ],
     );
-    assert!(
-        store
-            .log
-            .lock()
-            .unwrap()
-            .iter()
-            .all(|(_, key)| key.starts_with("batchkv-"))
-    );
+    let log = store.take_log();
+    assert!(log.iter().all(|(_, key)| key.starts_with("batchkv-")));
     let (code, text) = measure(&UnfinishedStore::start(flaws), &format!("{flags} {cure}"));
     assert_eq!(code, 0, "{text}");
 }
@@ -176,10 +170,54 @@ fn a_reversed_pipeline_makes_the_run_invalid_on_a_started_and_on_a_running_store
 }
 
 #[test]
+#[ignore = "full tier"]
+fn a_pause_before_the_run_does_not_hide_a_reversed_pipeline() {
+    let store = UnfinishedStore::start(&[Flaw::PausesOnceAt("2"), Flaw::ReversedPipeline]);
+    let (code, text) = measure(&store, &format!("{QUICK} --workload C"));
+    assert_eq!(code, 1, "{text}");
+    assert_has(&text, &["will probably fail", "in their order"]);
+}
+
+/// The numbers of a command in a short trial, and of one in the long pipeline.
+const TRIAL_COMMANDS: [u64; 2] = [14, 60];
+
+#[test]
 fn one_hang_up_during_the_trials_breaks_no_rule() {
-    for command in [14, 60] {
+    for command in TRIAL_COMMANDS {
         let store = UnfinishedStore::start(&[Flaw::HangsUpAt(command)]);
         let (code, text) = measure(&store, &format!("{QUICK} {STARTED}"));
+        assert_eq!(code, 0, "{text}");
+        let (_, key) = &store.take_log()[command as usize - 1];
+        assert!(key.starts_with("batchkv-"), "{key}");
+    }
+}
+
+#[test]
+fn frequent_hang_ups_are_not_taken_for_a_lost_piece() {
+    let store = UnfinishedStore::start(&[Flaw::HangsUpOneIn(40)]);
+    let (_, text) = measure(&store, &format!("{QUICK} {STARTED}"));
+    assert_has(&text, &["drops connections at random"]);
+}
+
+#[test]
+fn only_a_run_that_overwrites_needs_that_rule() {
+    for (flags, is_refused) in [
+        ("", true),
+        ("--target-options serial", true),
+        ("--workload C", false),
+    ] {
+        let store = UnfinishedStore::start(&[Flaw::OwnReplyToOverwrite]);
+        let (code, text) = measure(&store, &format!("{QUICK} {STARTED} {flags}"));
+        assert_eq!(code, i32::from(is_refused), "{text}");
+        assert_eq!(text.contains("replace the value"), is_refused, "{text}");
+    }
+}
+
+#[test]
+fn an_optional_command_with_two_replies_is_avoided() {
+    for options in ["", "--target-options serial"] {
+        let store = UnfinishedStore::start(&[Flaw::RepliesTwice]);
+        let (code, text) = measure(&store, &format!("{QUICK} {options}"));
         assert_eq!(code, 0, "{text}");
     }
 }
@@ -188,7 +226,7 @@ fn one_hang_up_during_the_trials_breaks_no_rule() {
 fn each_diagnosis_has_keys_of_its_own() {
     let store = UnfinishedStore::start(&[]);
     assert_eq!(measure(&store, QUICK).0, 0);
-    let log = store.log.lock().unwrap();
+    let log = store.take_log();
     let is_first_trial = |key: &&String| key.starts_with("batchkv-") && key.ends_with("-1");
     let keys: HashSet<_> = log
         .iter()
@@ -254,7 +292,7 @@ fn probes_stay_below_the_prefix_leave_no_key_and_write_nothing_in_a_run_that_onl
     let flags = format!("{QUICK} --key-prefix bench: --target-options multi");
     assert_eq!(measure(&store, &flags).0, 0);
     assert_eq!(store.records.lock().unwrap().len(), 200);
-    let log = std::mem::take(&mut *store.log.lock().unwrap());
+    let log = store.take_log();
     assert!(
         log.iter()
             .any(|(name, key)| name == "SET" && key.starts_with("bench:batchkv-"))
@@ -262,12 +300,5 @@ fn probes_stay_below_the_prefix_leave_no_key_and_write_nothing_in_a_run_that_onl
     assert!(log.iter().all(|(_, key)| key.starts_with("bench:")));
     let (code, text) = measure(&store, &format!("{flags} {STARTED} --no-load --workload C"));
     assert_eq!(code, 0, "{text}");
-    assert!(
-        store
-            .log
-            .lock()
-            .unwrap()
-            .iter()
-            .all(|(name, _)| name == "GET")
-    );
+    assert!(store.take_log().iter().all(|(name, _)| name == "GET"));
 }

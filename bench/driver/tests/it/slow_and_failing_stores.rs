@@ -122,7 +122,7 @@ fn two_clients_reduce_the_default_load_alike_and_send_few_operations_after_the_w
     assert_eq!(first["reduced-load"], "a slow store");
     assert_eq!(first["batch-size"], second["batch-size"]);
     // The usual load and closing part have 57,344 operations.
-    assert!(store.log.lock().unwrap().len() < 5_000);
+    assert!(store.take_log().len() < 5_000);
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn a_fast_store_keeps_the_default_load_unless_its_values_are_long() {
 #[test]
 #[ignore = "full tier"]
 fn one_pause_of_a_fast_store_does_not_reduce_the_default_load() {
-    let store = UnfinishedStore::start(&[Flaw::PausesOnce]);
+    let store = UnfinishedStore::start(&[Flaw::PausesOnceAt("0")]);
     let (code, text) = measure(
         &store,
         &format!("{STARTED} --records 1 --operations 10 --threads 1"),
@@ -168,7 +168,7 @@ fn the_trial_of_the_load_sends_no_put_in_place_of_a_delete() {
     let flags = "--no-load --mix read=0.5,delete=0.5 --records 10 --operations 10 --threads 1";
     let (code, text) = measure(&store, flags);
     assert_eq!(code, 0, "{text}");
-    let log = store.log.lock().unwrap();
+    let log = store.take_log();
     assert!(
         log.iter()
             .all(|(name, key)| name != "SET" || key.starts_with("batchkv-"))

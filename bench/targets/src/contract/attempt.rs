@@ -31,6 +31,15 @@ pub(super) enum TrialResult {
 }
 
 impl TrialResult {
+    /// Whether the store has answered each command, correctly or not.
+    pub(super) fn has_all_replies(&self) -> bool {
+        match self {
+            Self::Kept => true,
+            Self::NotTried => false,
+            Self::Breach(breach) => breach.symptom == Symptom::WrongAnswer,
+        }
+    }
+
     pub(super) fn is_hang_up(&self) -> bool {
         matches!(self, Self::Breach(breach) if breach.symptom == Symptom::HangUp)
     }
@@ -237,16 +246,10 @@ impl<P: StoreProtocol> Attempt<P> {
     }
 
     fn breach(&mut self, exchange: &Exchange, transfer: Transfer, symptom: Symptom) -> TrialResult {
-        // The checks of a run find stale values and errors, and say more about them.
-        if exchange.rule == Rule::Overwrite
-            && matches!(symptom, Symptom::WrongAnswer | Symptom::Error)
-        {
-            return TrialResult::Kept;
-        }
         // A long pipeline that stops, or whose replies are malformed, shows nothing about the order.
         let is_cut_short = exchange.rule == Rule::Order && symptom != Symptom::WrongAnswer;
         let rule = if is_cut_short {
-            Rule::Pieces
+            Rule::LongPipeline
         } else {
             exchange.rule
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::rules::{Cure, Rule};
 use crate::access::StoreAccess;
+use crate::run_settings::RunSettings;
 
 /// A longer pipeline shows only the command that has failed.
 const SHOWN_COMMANDS_MAX: usize = 3;
@@ -52,6 +53,13 @@ impl Breach {
             return 0..commands;
         }
         failed..failed + 1
+    }
+
+    /// Whether the breach is a reason not to start this run.
+    pub(super) fn prevents(&self, run: &RunSettings) -> bool {
+        // A run goes on after stale values and errors, and its own checks say more about them.
+        let is_left_to_run = matches!(self.symptom, Symptom::WrongAnswer | Symptom::Error);
+        self.rule != Rule::Overwrite || (run.overwrites && !is_left_to_run)
     }
 
     pub(super) fn is_silence(&self) -> bool {
@@ -122,7 +130,7 @@ impl Breach {
     fn came_text(&self) -> String {
         let end = match self.symptom {
             Symptom::NoConnection => return "no connection".to_owned(),
-            Symptom::Silence(time) => format!("nothing for {} s", time.as_secs_f64()),
+            Symptom::Silence(time) => format!("nothing for {:.1} s", time.as_secs_f64()),
             Symptom::HangUp => "the end of the connection".to_owned(),
             Symptom::Error | Symptom::Malformed | Symptom::WrongAnswer => String::new(),
         };

@@ -26,7 +26,7 @@ use crate::store::StoreProtocol;
 const SUSPICION_TIME: Duration = Duration::from_millis(1500);
 /// Before a run, a silent trial gets this much more time, because the store may only be slow.
 const SILENCE_TIME: Duration = Duration::from_secs(20);
-const HANG_UP_REPEATS: usize = 2;
+const HANG_UP_REPEATS_MAX: usize = 2;
 
 /// The reason for a diagnosis, which decides its trials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub enum Occasion {
         silence_time: Duration,
     },
     /// A running store, before its run: only the gets of a missing key, and on a second connection.
-    /// Its survey would else report a user's values, and its workers would wait without a word.
+    /// Without these trials, the client would take a wrong reply for a user's value, or would wait without a message.
     Connect,
     /// All rules that the run needs.
     BeforeRun,
@@ -150,6 +150,7 @@ impl<P: StoreProtocol> Examination<'_, P> {
             let breach = match result {
                 TrialResult::NotTried if is_first => return None,
                 TrialResult::NotTried | TrialResult::Kept => continue,
+                TrialResult::Breach(breach) if !breach.prevents(self.access.run()) => continue,
                 TrialResult::Breach(breach) => *breach,
             };
             // The run's own failure says that a store has stopped answering.
@@ -198,15 +199,15 @@ impl<P: StoreProtocol> Examination<'_, P> {
         attempt.rule() == Some(Rule::MissingKey) && self.access.has_answered()
     }
 
-    /// A run survives a store that closes a connection now and then. So a hang-up counts only if the trial never passes.
+    /// A run survives a store that closes a connection now and then. So a hang-up counts only if no attempt gets its replies.
     async fn attempt_despite_hang_ups(&mut self, trial: &Trial) -> (Attempt<P>, TrialResult) {
         let first = self.attempt(trial.clone()).await;
         if !first.1.is_hang_up() {
             return first;
         }
-        for _ in 0..HANG_UP_REPEATS {
+        for _ in 0..HANG_UP_REPEATS_MAX {
             let again = self.attempt(trial.clone()).await;
-            if matches!(again.1, TrialResult::Kept) {
+            if again.1.has_all_replies() {
                 return again;
             }
             if !again.1.is_hang_up() {
@@ -235,11 +236,10 @@ impl<P: StoreProtocol> Examination<'_, P> {
         let mut was_slow = true;
         for (mut attempt, mut breach) in mem::take(&mut self.suspects) {
             if breach.is_silence() && was_slow {
-                let TrialResult::Breach(later) = attempt.advance(self.access, SILENCE_TIME).await
-                else {
-                    continue;
+                breach = match attempt.advance(self.access, SILENCE_TIME).await {
+                    TrialResult::Breach(later) if later.prevents(self.access.run()) => *later,
+                    _ => continue,
                 };
-                breach = *later;
                 was_slow = breach.is_of_order();
             }
             self.suspects.push((attempt, breach));

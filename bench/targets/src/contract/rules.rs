@@ -15,6 +15,7 @@ pub(super) enum Rule {
     Pipeline,
     Pieces,
     Remainder,
+    LongPipeline,
     Order,
     LongValue {
         bytes: usize,
@@ -50,7 +51,7 @@ impl Rule {
             | Self::Set
             | Self::Get
             | Self::Overwrite => None,
-            Self::Pipeline | Self::Pieces | Self::Remainder | Self::Order => {
+            Self::Pipeline | Self::Pieces | Self::Remainder | Self::LongPipeline | Self::Order => {
                 Some(Cure::Option(SERIAL))
             }
             Self::LongValue { passed_bytes, .. } => Some(Cure::ValueBytes(passed_bytes)),
@@ -84,6 +85,7 @@ impl Rule {
             Self::Remainder => {
                 "keep the first part of a command that arrives together with a whole one"
             }
+            Self::LongPipeline => "answer each command of a longer pipeline",
             Self::Order => "execute the commands of one connection in their order",
             Self::LongValue { bytes, .. } => return format!("keep a value of {bytes} bytes"),
             Self::LineEnd => "keep a value that contains a line end",
@@ -155,6 +157,9 @@ impl Rule {
             }
             (Self::Remainder, _) => {
                 "the server clears its buffer after a command: it must keep the bytes that follow"
+            }
+            (Self::LongPipeline, _) => {
+                "the server loses a command that its read buffer cuts, mixes up its replies, or drops connections at random"
             }
             (Self::Order, _) => {
                 "the server executes a pipeline in parallel or from its end, or replies before it applies a write"

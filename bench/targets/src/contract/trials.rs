@@ -104,7 +104,11 @@ pub(super) fn of(occasion: Occasion, run: &RunSettings, options: &Options) -> Ve
     if !options.is_serial {
         trials.extend([pipeline(writes), pieces(writes), remainder()]);
     }
-    trials.extend(has_order.then(|| order(run)));
+    if has_order {
+        trials.push(order(run));
+    } else if run.overwrites {
+        trials.push(Rule::Overwrite.trial(overwrite()));
+    }
     if has_second_connection {
         trials.push(second_connection(writes));
     }
@@ -175,7 +179,7 @@ fn pieces(writes: bool) -> Trial {
     Rule::Pieces.trial(write.into_iter().chain(reads))
 }
 
-/// Sends a whole get together with the first half of another.
+/// Sends a whole get together with the start of another.
 fn remainder() -> Trial {
     Rule::Remainder.trial([Exchange {
         late_bytes: 8,
@@ -183,9 +187,16 @@ fn remainder() -> Trial {
     }])
 }
 
+fn overwrite() -> Vec<Exchange> {
+    let values: [&[u8]; 2] = [b"first", b"second"];
+    values
+        .map(|value| Rule::Overwrite.set_then_get(value))
+        .concat()
+}
+
+/// The order shows only in a store that can overwrite a value, so that is tried first.
 fn order(run: &RunSettings) -> Trial {
-    let mut exchanges = Vec::from(Rule::Overwrite.set_then_get(b"first"));
-    exchanges.extend(Rule::Overwrite.set_then_get(b"second"));
+    let mut exchanges = overwrite();
     exchanges.push(Rule::Order.exchange([set(b"a"), set(b"b"), get(b"b")]));
     let bytes = run.value_bytes_max.clamp(1, LONG_PIPELINE_VALUE_BYTES_MAX);
     let values = (0..LONG_PIPELINE_PAIRS).map(|pair| letters(pair, bytes));

@@ -33,6 +33,10 @@ pub enum Flaw {
     MapPerConnection,
     /// Stops serving all connections.
     DiesAtUnknownCommand,
+    /// Answers `INFO sentinel` with a text, and then its second word with an error.
+    RepliesTwice,
+    /// Replies `:0` to a set of a key that has a value.
+    OwnReplyToOverwrite,
     /// Answers one in so many commands with an error, and does not execute it.
     FailsOneIn(u64),
     /// Answers each set of this key with an error.
@@ -41,8 +45,8 @@ pub enum Flaw {
     HangsUpOneIn(u64),
     /// The same for the command with this number alone.
     HangsUpAt(u64),
-    /// Pauses for 2.3 s at the first get of the record 0.
-    PausesOnce,
+    /// Pauses for 2.3 s at the first get of this key, or of the key of the trial with this number.
+    PausesOnceAt(&'static str),
     /// Closes a connection that has been idle for 50 ms.
     ClosesIdle,
     /// Needs so many milliseconds for each get and set, one after the other.
@@ -57,8 +61,7 @@ pub struct UnfinishedStore {
     pub url: String,
     flaws: Vec<Flaw>,
     pub records: Records,
-    /// The name and the key of each get, set and delete.
-    pub log: Mutex<Vec<(String, String)>>,
+    log: Mutex<Vec<(String, String)>>,
     /// The most commands that one read has brought.
     pub pipeline_max: AtomicU64,
     commands: AtomicU64,
@@ -86,6 +89,11 @@ impl UnfinishedStore {
             }
         });
         store
+    }
+
+    /// The name and the key of each get, set and delete since the last call.
+    pub fn take_log(&self) -> Vec<(String, String)> {
+        std::mem::take(&mut self.log.lock().unwrap())
     }
 
     fn has(&self, flaw: Flaw) -> bool {
@@ -149,6 +157,9 @@ impl UnfinishedStore {
         if self.is_dead.fetch_or(dies, Ordering::Relaxed) || dies {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
+        if self.has(Flaw::RepliesTwice) && words == [&b"INFO"[..], b"sentinel"] {
+            return Ok(b"$2\r\nhi\r\n-ERR unknown command\r\n".to_vec());
+        }
         if !is_known {
             return Ok(b"-ERR unknown command\r\n".to_vec());
         }
@@ -174,8 +185,9 @@ impl UnfinishedStore {
                 Flaw::HangsUpAt(at) if number == at => {
                     return Err(io::ErrorKind::ConnectionReset.into());
                 }
-                Flaw::PausesOnce
-                    if words == [b"GET", &b"0"[..]]
+                Flaw::PausesOnceAt(end)
+                    if words[0] == b"GET"
+                        && text(words[1]).rsplit('-').next() == Some(end)
                         && !self.has_paused.swap(true, Ordering::Relaxed) =>
                 {
                     thread::sleep(Duration::from_millis(2300));
@@ -199,6 +211,7 @@ impl UnfinishedStore {
             (b"GET", None) if self.has(Flaw::OwnNil) => b"+(nil)\r\n".to_vec(),
             (b"GET", None) => b"$-1\r\n".to_vec(),
             (b"DEL", _) => format!(":{}\r\n", records.remove(words[1]).iter().len()).into_bytes(),
+            (_, Some(_)) if self.has(Flaw::OwnReplyToOverwrite) => b":0\r\n".to_vec(),
             _ => {
                 records.insert(words[1].to_vec(), value);
                 b"+OK\r\n".to_vec()

@@ -75,21 +75,9 @@ pub(super) async fn probe(store: &mut StoreStream, command: &str) -> Result<bool
         MSET => &[&written_key, "0"],
         _ => &[],
     };
-    // The last reply on this connection was that to a get.
-    let refuses_gets = store.last_error.is_some();
-    let get = encoded(&["GET", &absent_key]);
-    let command_bytes = encoded(&words(command, arguments));
-    let unsent = store.begin_probe(&command_bytes, &get).await?;
-    let reply = store.ask(b"", Value::parse).await?;
-    if reply == Value::Nothing {
+    let Some([reply, got]) = ask_before_get(store, &words(command, arguments)).await? else {
         return Ok(false);
-    }
-    let got = store.ask(unsent, Value::parse).await?;
-    let is_failed_get = matches!(got, Value::Error(_)) && !matches!(reply, Value::Error(_));
-    // The store has sent several replies to the command, and the get's is still to come.
-    if got != Value::Nothing && !refuses_gets && !is_failed_get {
-        return Ok(false);
-    }
+    };
     // A sentinel tells nothing of its primary's commands.
     let is_sentinel = matches!(got, Value::Error(error) if error.starts_with("ERR"));
     match reply {
@@ -103,6 +91,33 @@ pub(super) async fn probe(store: &mut StoreStream, command: &str) -> Result<bool
         }
         _ => Ok(true),
     }
+}
+
+/// The replies to a command and to the get after it; `None` if the command has got no reply, or several.
+async fn ask_before_get(
+    store: &mut StoreStream,
+    words: &[&str],
+) -> Result<Option<[Value; 2]>, Fault> {
+    // The last reply on this connection was that to a get.
+    let refuses_gets = store.last_error.is_some();
+    let get = encoded(&["GET", &store.probe_key()]);
+    for attempt in 1..=PROBE_ATTEMPTS {
+        let unsent = store.begin_probe(&encoded(words), &get).await?;
+        let reply = store.ask(b"", Value::parse).await?;
+        if reply == Value::Nothing {
+            break;
+        }
+        let got = store.ask(unsent, Value::parse).await?;
+        if got == Value::Nothing || refuses_gets {
+            return Ok(Some([reply, got]));
+        }
+        if !matches!(got, Value::Error(_)) {
+            break;
+        }
+        // The get may have failed by chance. If the error was a second reply instead, the next attempt reads the get's nil first.
+        sleep(PROBE_PAUSE * attempt).await;
+    }
+    Ok(None)
 }
 
 fn words<'a>(command: &'a str, arguments: &[&'a str]) -> Vec<&'a str> {
