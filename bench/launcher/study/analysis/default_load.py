@@ -5,7 +5,7 @@ It depends on the client's version, threads and servers, and on the speed of ano
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from bench.launcher.common.flag_words import label_of
 from plots import older_programs
@@ -30,12 +30,11 @@ def has_small_batches(summary: Summary) -> bool:
     return "reduced-load" in summary.get("flags", {})
 
 
-def spread(operations: int, tasks: int, tried_batch_size: int) -> int:
-    """The batch size that gives these tasks about so many operations.
-
-    A read-modify-write needs batches of two, so the size is 1 only if a client has chosen that.
-    """
-    return max(operations // tasks, min(2, tried_batch_size))
+def spread(operations: int, tasks: int, runs: Iterable[Summary]) -> int:
+    """The batch size that gives these tasks about so many operations, and that the workloads of these runs allow."""
+    # A read-modify-write has its get and its put in one batch.
+    has_pairs = any("rmw" in run.get("workload", {}).get("mix", "") for run in runs)
+    return max(operations // tasks, 2 if has_pairs else 1)
 
 
 def batch_size(summary: Summary) -> int:

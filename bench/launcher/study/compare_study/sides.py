@@ -154,15 +154,14 @@ def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Sum
     is_bounded = all({"in-flight", "rate"} & run["flags"].keys() for run in probes.values())
     if not is_open or is_bounded:
         return []
-    reduced = [run for run in probes.values() if default_load.has_small_batches(run)]
-    if reduced and is_labelled:  # the tasks differ on purpose
-        return [default_load.BATCH_SIZE_FLAG, str(min(map(default_load.batch_size, reduced)))]
-    if reduced:
-        smallest = min(reduced, key=default_load.operations)
+    if is_labelled:  # the tasks differ on purpose
+        sizes = [default_load.batch_size(run) for run in probes.values() if default_load.is_reduced(run)]
+        return [default_load.BATCH_SIZE_FLAG, str(min(sizes))] if sizes else []
+    if reduced := [run for run in probes.values() if default_load.has_small_batches(run)]:
         tasks = max(int(run["flags"]["tasks"]) for run in probes.values())
-        size = default_load.spread(default_load.operations(smallest), tasks, default_load.batch_size(smallest))
+        size = default_load.spread(min(map(default_load.operations, reduced)), tasks, probes.values())
         return ["--tasks", str(tasks), "--batch-size", str(size)]
-    if is_labelled or default_load.flags_of(probes["A"]) == default_load.flags_of(probes["B"]):
+    if default_load.flags_of(probes["A"]) == default_load.flags_of(probes["B"]):
         return []
     return default_load.flags_of(max(probes.values(), key=default_load.operations))
 

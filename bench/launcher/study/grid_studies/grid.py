@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from itertools import count
 from statistics import mean
 
@@ -39,7 +40,13 @@ from bench.launcher.study.grid_studies import (
 )
 from bench.launcher.study.grid_studies.arguments import Arguments
 from bench.launcher.study.grid_studies.plan import Definition, Run
-from bench.launcher.study.grid_studies.study_dir import FORMAT_VERSION, Row, StudyDir, default_placement
+from bench.launcher.study.grid_studies.study_dir import (
+    FORMAT_VERSION,
+    Row,
+    StudyDir,
+    default_placement,
+    has_slow_store,
+)
 from plots.summary import Summary
 
 PAUSE_SECS = 1
@@ -53,7 +60,9 @@ class Grid(Study):
         self._preset = presets.PRESETS[typed.command]
         machines = available_nodes.find_room(typed)
         name = typed.name or typed.command + ("-quick" if typed.quick else "")
-        self._definition = definition = presets.definition(typed, machines, default_placement(typed.studies / name))
+        self._define = partial(presets.definition, typed, machines, default_placement(typed.studies / name))
+        self._definition = definition = self._define(has_slow_store(typed.studies / name))
+        self._may_reduce_batches = self._preset.reduces_batches and "batch-size" not in typed.axes
         labels.check_points(definition)
         if definition.left_out:
             complain(available_nodes.left_out_notice(definition, machines.nodes))
@@ -88,6 +97,8 @@ class Grid(Study):
             other_stores.check_builds(self._definition, programs, self._folder.rows)
 
     def measure(self) -> None:
+        if self._may_reduce_batches and not self._folder.rows:
+            self._reduce_batches()
         if not self._runs:
             day = self._folder.rows[-1]["started_at"][:10]
             say(f"Nothing was measured now: the results are from {day}. More --repetitions add runs. {self._anew()}")
@@ -99,6 +110,15 @@ class Grid(Study):
             self._runner.progress.say(point_texts.result(row))
             if row["verdict"] == "FAILED" and self.options.on_failure == "stop":
                 raise Stopped
+
+    def _reduce_batches(self) -> None:
+        """Gives all points small batches if a store is slow. It might else answer no batch in the measured window."""
+        smallest = self._smallest_load(other_stores.stores_with_default_load(self._definition), "batches")
+        if smallest is None or not default_load.is_reduced(smallest):
+            return
+        self._runner.progress.say(f"a store is slow, so all points get batches of {presets.SLOW_STORE_BATCH_SIZE}")
+        self._definition = self._folder.definition = self._define(has_slow_store=True)
+        self._runs = self._definition.runs()
 
     def _execute(self, run: Run) -> Row:
         """Raises a LaunchError if the run has no result, so that it stays pending."""
@@ -132,7 +152,7 @@ class Grid(Study):
     def _run_with_equal_load(self, run: Run) -> tuple[Request, Outcome]:
         """Executes a run. If a slow store reduces the default load, it does so for the run's whole load group."""
         request = self._request(run)
-        first = other_stores.earlier_load(run, self._folder.rows) or self._smallest_load(run)
+        first = other_stores.earlier_load(run, self._folder.rows) or self._load_of_group(run)
         if first is None or not default_load.is_reduced(first):
             outcome = self._runner.run(self._folder.path, request)
             if first is None or not default_load.is_reduced(outcome.summary or {}):
@@ -143,23 +163,27 @@ class Grid(Study):
         request = replace(request, words=words)
         return request, self._runner.run(self._folder.path, request)
 
-    def _smallest_load(self, run: Run) -> Summary | None:
-        """Makes a short run that does not count on each store that may be slow."""
-        summaries = []
-        for number, probed in enumerate(other_stores.probed_stores(self._definition, run)):
-            words = [*without_flags(self._definition.words(probed), ["--event"]), *default_load.PROBE]
-            self._runner.progress.add(1)
-            request = Request(f"probes/{run.order}-{number}", words, f"load of {point_texts.describe(probed.point)}")
-            summary = self._runner.run(self._folder.path, request).summary
-            if summary and summary.get("ops_per_sec"):
-                summaries.append(summary)
-            else:
-                self._runner.progress.say(f"the run for the {request.label} has no figure, so it reduces no load")
-        smallest = min(summaries, key=default_load.batch_size, default=None)
+    def _load_of_group(self, run: Run) -> Summary | None:
+        smallest = self._smallest_load(other_stores.probed_stores(self._definition, run), str(run.order))
         if smallest and default_load.is_reduced(smallest):
             size = default_load.batch_size(smallest)
             self._runner.progress.say(f"a store is slow, so all stores get batches of {size:,} at this point")
         return smallest
+
+    def _smallest_load(self, probes: list[Run], name: str) -> Summary | None:
+        """Makes a short run that does not count at each of these points, and returns that with the smallest batches."""
+        summaries = []
+        for number, probed in enumerate(probes):
+            words = [*without_flags(self._definition.words(probed), ["--event"]), *default_load.PROBE]
+            self._runner.progress.add(1)
+            request = Request(f"probes/{name}-{number}", words, f"load of {point_texts.describe(probed.point)}")
+            outcome = self._runner.run(self._folder.path, request)
+            if outcome.summary and outcome.summary.get("ops_per_sec"):
+                summaries.append(outcome.summary)
+            else:
+                text = f"the run for the {request.label} has no figure, so it reduces no load"
+                self._runner.progress.say(": ".join(filter(None, [text, outcome.reason])))
+        return min(summaries, key=default_load.batch_size, default=None)
 
     def conclude(self) -> int:
         self._print_tables()

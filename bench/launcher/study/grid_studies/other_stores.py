@@ -82,6 +82,17 @@ def probed_stores(study: Definition, run: Run) -> list[Run]:
     return [each for each in group if _may_be_slow(parse_launcher_args(study.words(each)))]
 
 
+def stores_with_default_load(study: Definition) -> list[Run]:
+    """For each store that may be slow: its last point, without tasks and batch size. That point has the most writes."""
+    last = {}
+    for part, point in study.points:
+        run = Run(0, part, {axis: value for axis, value in point.items() if axis not in default_load.SETTINGS}, 0)
+        words = study.words(run)
+        if not default_load.is_named(words) and _may_be_slow(parse_launcher_args(words)):
+            last[tuple(map(point.get, STORE_AXES))] = run
+    return list(last.values())
+
+
 def _may_be_slow(config: Config) -> bool:
     """Of the known stores, only those that are built for disks are."""
     if config.store:

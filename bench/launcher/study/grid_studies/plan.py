@@ -79,6 +79,8 @@ class Definition:
     launcher_args: list[str]
     # Of runs whose flags name none. A study whose first runs had p mod N keeps it, so that its points stay comparable.
     default_placement: str = "load"
+    # Whether a store has proved too slow for the preset's batch size. A later session keeps this finding.
+    has_slow_store: bool = False
     # The keys of the points that do not fit the nodes, with repetition 0. A later session may have more nodes.
     left_out: frozenset[str] = frozenset()
     # Precede `client_args`. They follow from the kind, so study.json does not have them.

@@ -21,6 +21,8 @@ from plots import older_programs
 T = TypeVar("T")
 # The client's default once its tasks are given.
 BATCH_SIZE_DEFAULT = int(older_programs.STANDARD_JOB["batch-size"])
+# The smallest that every mix allows: a read-modify-write has its get and its put in one batch.
+SLOW_STORE_BATCH_SIZE = 2
 # A study's highest load on a testbed, over the testbed's default load. More would wait in queues for most of a run.
 TESTBED_LOAD_FACTOR_MAX = 4
 # The flag of run-cluster.sh for servers that run already.
@@ -63,9 +65,12 @@ class Preset:
     has_busy_loops: bool = False
     is_standard_job: bool = False  # instead of the default load
     has_connection_per_task: bool = False  # to a store from a description
+    reduces_batches: bool = False  # for a slow store, unless the user gives the axis batch-size
 
 
-def definition(arguments: Arguments, room: Room, default_placement: str = Definition.default_placement) -> Definition:
+def definition(
+    arguments: Arguments, room: Room, default_placement: str = Definition.default_placement, has_slow_store: bool = False
+) -> Definition:
     """The study that a command line asks for, without the points that do not fit the nodes; raises UsageError."""
     preset, quick = PRESETS[arguments.command], arguments.quick
     flags: dict[str, Value] = {"records": preset.quick_records} if quick and preset.quick_records else {}
@@ -76,6 +81,8 @@ def definition(arguments: Arguments, room: Room, default_placement: str = Defini
     is_placed = default_placement != "load" or PLACING & {*axes, *flag_names(arguments.launcher_args)}
     if arguments.command == "skew" and not is_placed:
         axes = axes | {"placement": ["modulo", "load"]}
+    if has_slow_store:
+        axes = {"batch-size": [SLOW_STORE_BATCH_SIZE], **axes}
     found = Definition(
         kind=arguments.command,
         title=arguments.title or preset.title,
@@ -87,6 +94,7 @@ def definition(arguments: Arguments, room: Room, default_placement: str = Defini
         client_args=" ".join(filter(None, (preset.client_args, arguments.client_args))),
         launcher_args=launcher_args(arguments, room),
         default_placement=default_placement,
+        has_slow_store=has_slow_store,
     )
     found.check()
     found = other_stores.fitted(found)
@@ -322,7 +330,7 @@ PRESETS = {
         has_connection_per_task=True,
     ),
     "scaling": Preset("Scaling over batch size, tasks, servers, clients and server threads", scaling),
-    "load": Preset("Latency and failures under rising load", load, has_connection_per_task=True),
+    "load": Preset("Latency and failures under rising load", load, has_connection_per_task=True, reduces_batches=True),
     "skew": Preset("Shares of the servers under skew", skew),
     "replication": Preset("Latency and failures of a cluster with 1 and with 3 replicas", replication, (3, 1)),
     "faults": Preset(

@@ -41,7 +41,7 @@ KEYS = (
 FREE_MIB_MIN = 64
 Row = dict[str, Any]
 # The values of a definition in a study.json that lacks them.
-IMPLIED = {"default_placement": "modulo"}
+IMPLIED = {"default_placement": "modulo", "has_slow_store": False}
 
 
 class StudyDir:
@@ -135,10 +135,17 @@ class StudyDir:
 
 def default_placement(path: Path) -> str:
     """The default placement of the study in this directory; that of a new study if it has no run."""
-    results = path / "results.jsonl"
-    if not results.is_file() or not results.stat().st_size:
-        return Definition.default_placement
-    return _stored_definition(path)["default_placement"]
+    return _stored_definition(path)["default_placement"] if _has_runs(path) else Definition.default_placement
+
+
+def has_slow_store(path: Path) -> bool:
+    """Whether the study in this directory has reduced its batches."""
+    return _has_runs(path) and _stored_definition(path)["has_slow_store"]
+
+
+def _has_runs(directory: Path) -> bool:
+    results = directory / "results.jsonl"
+    return results.is_file() and results.stat().st_size > 0
 
 
 def _stored_definition(directory: Path) -> dict[str, Any]:

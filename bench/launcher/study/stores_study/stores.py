@@ -237,7 +237,7 @@ class Stores(Series):
             self.tolerate(error)
             return
         if default_load.is_reduced(summary):
-            size = default_load.spread(default_load.operations(summary), TASKS, default_load.batch_size(summary))
+            size = default_load.spread(default_load.operations(summary), TASKS, [summary])
             self._reduce_batches(size, f"{row.name} is slow")
 
     def _client_settings(self, load: list[str]) -> Settings:

@@ -14,6 +14,7 @@ import pytest
 from bench.launcher.command_line.arguments import parse
 from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.flag_words import flag_value, label_of
+from bench.launcher.deployments.described_store import _check_preloaded
 from bench.launcher.deployments.kinds import choose
 from bench.launcher.machines import preflight, temp_directory
 from bench.launcher.machines.nodes import Host, Node
@@ -124,6 +125,16 @@ def test_the_options_of_a_description_join_the_users_and_belong_to_its_build(tmp
     assert store_files.digest(deployment.store, Path()) != plain
     store = store_catalog.of_file(str(path), deployment.store)
     assert (store_catalog.Form().client_words(store), store.joinings) == (["--target-options", "multi"], ())
+
+
+def test_only_the_descriptions_own_library_must_be_preloaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    log = tmp_path / "server.log"
+    log.write_text("ERROR: ld.so: object 'a.so' from LD_PRELOAD cannot be preloaded (no such file): ignored.\n")
+    monkeypatch.setenv("LD_PRELOAD", "b.so:a.so")
+    _check_preloaded(Node(0, "server", None), log)
+    monkeypatch.setenv("LD_PRELOAD", "b.so")
+    with pytest.raises(LaunchError, match=r"runs without a\.so"):
+        _check_preloaded(Node(0, "server", None), log)
 
 
 def connections_of_study(line: str) -> set[tuple[str | None, str | None]]:

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from mock_runs import MockRuns
 
+from bench.launcher.study.engine.execution import Execution
+from bench.launcher.study.engine.outcome import OUTPUT
 from bench.launcher.study.engine.study import execute
 from bench.launcher.study.grid_studies import arguments
 from bench.launcher.study.grid_studies.grid import Grid
@@ -20,17 +22,17 @@ def mine(tmp_path: Path) -> str:
     return str(path)
 
 
-def sweep(runs: MockRuns, *axes: str, flags: tuple[str, ...] = ()) -> list[dict]:
+def grid(runs: MockRuns, name: str, *words: str, flags: tuple[str, ...] = ()) -> list[dict]:
     own = ["--studies", str(runs.studies), "--no-report", "--pause", "0", "--repetitions", "2"]
-    words = ["sweep", *axes, *own, "--", "--local", "--bin-dir", str(runs.programs), *flags]
+    line = [name, *own, *words, "--", "--local", "--bin-dir", str(runs.programs), *flags]
     # The study's `main` would block SIGHUP in this process, and in the launchers of all later tests.
-    assert execute(Grid(arguments.parse(words))) == 0
-    return [json.loads(line) for line in (runs.studies / "sweep/results.jsonl").read_text().splitlines()]
+    assert execute(Grid(arguments.parse(line))) == 0
+    return [json.loads(line) for line in (runs.studies / name / "results.jsonl").read_text().splitlines()]
 
 
 def test_a_sweep_reduces_only_the_points_at_which_a_store_is_slow(runs: MockRuns, mine: str) -> None:
     runs.is_slow = lambda given: given.get("store") == mine and given["records"] == "2000"
-    rows = sweep(runs, f"store=redis,{mine}", "records=1000,2000")
+    rows = grid(runs, "sweep", f"store=redis,{mine}", "records=1000,2000")
     sizes = {(row["summary"]["flags"]["records"], row["summary"]["flags"]["batch-size"]) for row in rows}
     assert len(rows) == 8 and sizes == {("1000", "2048"), ("2000", "4")}
     assert all(("--default-batch-size 4" in row["command"]) == ("2000" in row["command"]) for row in rows)
@@ -38,11 +40,31 @@ def test_a_sweep_reduces_only_the_points_at_which_a_store_is_slow(runs: MockRuns
 
 def test_a_store_that_is_slow_only_in_a_later_run_keeps_the_load_of_the_first(runs: MockRuns, mine: str) -> None:
     runs.is_slow = lambda given: given.get("store") == mine and len(runs.summaries) > 1
-    rows = sweep(runs, f"store=redis,{mine}")
+    rows = grid(runs, "sweep", f"store=redis,{mine}")
     assert len(rows) == 4 and {row["summary"]["flags"]["batch-size"] for row in rows} == {"2048"}
 
 
-@pytest.mark.parametrize(("is_slow", "in_flight"), [(True, 64), (False, 16384)])
+@pytest.mark.parametrize(
+    ("is_slow", "axes", "batch_size"), [(True, (), "2"), (False, (), "1024"), (True, ("batch-size=64",), "64")]
+)
+def test_load_reduces_its_own_batch_size_for_a_slow_store_and_keeps_it_in_a_later_session(
+    is_slow: bool, axes: tuple[str, ...], batch_size: str, runs: MockRuns, mine: str
+) -> None:
+    words = ["load", f"store=redis,{mine}", "tasks=1,64", *axes]
+    runs.is_slow = lambda given: is_slow and given["store"] == mine
+    assert len(grid(runs, *words, "--repetitions", "1")) == 12
+    runs.is_slow = lambda _: False
+    rows = grid(runs, *words)
+    assert len(rows) == 24 and {row["summary"]["flags"]["batch-size"] for row in rows} == {batch_size}
+
+
+def test_a_run_that_exceeds_its_limit_shows_the_clients_last_hint(tmp_path: Path) -> None:
+    execution = Execution(None, [], tmp_path, None)
+    (tmp_path / OUTPUT).write_text("hint: use --records 10\nhint: use --in-flight 50\ndraining 2 s\n")
+    assert execution.outcome(120).reason == "it was ended after its limit of 120 s; hint: use --in-flight 50"
+
+
+@pytest.mark.parametrize(("is_slow", "in_flight"), [(True, 32), (False, 16384)])
 def test_stores_gives_all_the_load_of_a_slow_store(is_slow: bool, in_flight: int, runs: MockRuns, mine: str) -> None:
     runs.is_slow = lambda given: is_slow and given.get("store") == mine
     runs.on_run = lambda summary: summary.update(store={"first_server": "sleep 1", "sha256": "0"})
@@ -52,21 +74,28 @@ def test_stores_gives_all_the_load_of_a_slow_store(is_slow: bool, in_flight: int
 
 
 def test_the_short_run_that_finds_the_load_has_no_event(runs: MockRuns, mine: str) -> None:
-    sweep(runs, f"store=redis,{mine}", flags=("--event", "2s pause 0 1s"))
+    grid(runs, "sweep", f"store=redis,{mine}", flags=("--event", "2s pause 0 1s"))
     assert ["event" in summary["flags"] for summary in runs.summaries] == [False, True, True, True, True]
 
 
 @pytest.mark.parametrize(
     ("a", "b", "load"),
     [
-        ("--connections 2", "--connections 64", ("64", "2")),
+        ("--connections 2", "--connections 64", ("64", "1")),
+        ("--connections 2 --workload F", "--connections 64", ("64", "2")),
         ("--value-bytes 1000", "--value-bytes 1000000", ("8", "8")),
     ],
 )
 def test_compare_keeps_the_connections_and_the_bound_in_bytes(a: str, b: str, load: tuple, runs: MockRuns) -> None:
     runs.is_slow = lambda given: "connections" in given
+    runs.on_run = lambda summary: summary["flags"].get("workload") and summary.update(workload={"mix": "rmw=1"})
     assert runs.study("compare", a, b, "--rounds", "2") == 0
     assert {(summary["flags"]["tasks"], summary["flags"]["batch-size"]) for summary in runs.summaries[-8:]} == {load}
+
+
+def test_compare_gives_no_flag_for_slow_stores_to_sides_with_long_values(runs: MockRuns) -> None:
+    assert runs.study("compare", "--clients 1", "--clients 2", "--rounds", "2", "--", "--value-bytes", "1000000") == 0
+    assert "--default-batch-size" not in (runs.studies / "compare/study.log").read_text()
 
 
 def test_knee_names_failures_as_the_cause_if_no_rate_is_free_of_them(runs: MockRuns, capfd: pytest.CaptureFixture) -> None:
