@@ -63,9 +63,8 @@ class ServerCpu:
     user_cores: float
     system_cores: float
     active_threads: int | None
-    # Of its busiest thread.
-    thread_name: str
-    thread_busy: float | None
+    busiest_thread: str
+    busiest_thread_share: float | None
 
 
 def server_cpu(summary: Summary) -> list[ServerCpu]:
@@ -78,8 +77,8 @@ def server_cpu(summary: Summary) -> list[ServerCpu]:
             user_cores=server["user_cores"],
             system_cores=server["system_cores"],
             active_threads=server["active_threads"],
-            thread_name=threads.get(server["server"], {}).get("name", ""),
-            thread_busy=threads.get(server["server"], {}).get("busy"),
+            busiest_thread=threads.get(server["server"], {}).get("name", ""),
+            busiest_thread_share=threads.get(server["server"], {}).get("busy"),
         )
         for server in summary.get("server_cpu", ())
     ]

@@ -122,8 +122,8 @@ def store_sentences(summary: Summary) -> list[str]:
         server = max(servers, key=lambda each: each.user_cores + each.system_cores)
         text = f"Server {server.number} used {server.user_cores:.2f} cores in user mode"
         text += f" and {server.system_cores:.2f} in the kernel."
-        if server.thread_busy is not None:
-            text += f" Its busiest thread, {server.thread_name}, was {percent(server.thread_busy, 0)} busy."
+        if server.busiest_thread_share is not None:
+            text += f" Its busiest thread, {server.busiest_thread}, was {percent(server.busiest_thread_share, 0)} busy."
         said.append(text)
     if advice := summary.get("connection_advice"):
         said.append(f"Connections: {advice['text']}.")

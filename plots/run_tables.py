@@ -139,8 +139,8 @@ def _server_cpu_table(summary: Summary) -> Table:
             page.number(f"{server.user_cores:.2f}", server.user_cores),
             page.number(f"{server.system_cores:.2f}", server.system_cores),
             page.number(str(server.active_threads), server.active_threads),
-            Cell(server.thread_name, server.thread_name),
-            page.number(f"{(server.thread_busy or 0) * 100:.0f}", server.thread_busy),
+            Cell(server.busiest_thread, server.busiest_thread),
+            page.number(f"{(server.busiest_thread_share or 0) * 100:.0f}", server.busiest_thread_share),
         ]
 
     return Table(

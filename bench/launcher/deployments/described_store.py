@@ -34,7 +34,7 @@ from bench.launcher.supervision.program import Program, again
 # The only placeholder that --server-args may have. Their other braces are plain text.
 RESULTS_PLACEHOLDER = "{results}"
 STORE_MEMORY = "--store-memory-bytes"
-# A profile with a relative path, which is perf's default.
+# A `perf record` that writes into the store's directory, which is removed after the run.
 _LOST_PROFILE = re.compile(r"\bperf record\b(?!.*(-o|--output)[ =]?['\"]?[/$])")
 # The loader prints this, and starts the program without the library.
 _NOT_PRELOADED = re.compile(r"object '(.*)' from LD_PRELOAD cannot be preloaded \((.*)\)")

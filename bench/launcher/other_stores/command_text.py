@@ -12,11 +12,11 @@ from bench.launcher.common.errors import UsageError
 
 _SHELL_OPERATOR = re.compile(r"&&?|\|\|?|;|[\d&]?>.*|<")
 _CONTINUED_LINE = re.compile(r"\\[ \t]*\r?\n")
-_HOME = re.compile(r"^([\w.-]+=)?~(?=/)")
+_HOME = re.compile(r"^([\w.-]+=)?~(?=/)|\$HOME(?=/)|\$\{HOME\}(?=/)")
 # The flag of a shell before its script, like -c or -ec.
 _SCRIPT_FLAG = re.compile(r"-[a-z]*c")
 _SHELLS = ("sh", "bash", "dash", "zsh")
-# These end a file's name within a word: `VAR=./a.so:./b.so`, `--flag=./file`, or a script.
+# The characters that separate file names inside one word, as in `VAR=./a.so:./b.so`, or in a script.
 _SEPARATORS = re.compile(r"""[\s=:,;&|<>()'"`@]+""")
 _WORKING_DIRECTORY = re.compile(r"\$PWD/|\$\{PWD\}/|\$\(pwd\)/")
 # The directories in which a program looks for its code. It may take an installed version if one is missing.
@@ -38,12 +38,20 @@ def split(command: str) -> list[str]:
 
 
 def executable(words: Sequence[str]) -> list[str]:
-    """The words with a shell's meaning of `VAR=value` and `~/`. Raises a UsageError for a variable in the program."""
-    if (name := program(words)).startswith("$"):
-        raise UsageError(f"the program is {name}, but no shell replaces the variable: write its path, or sh -c '...'")
+    """The words with a shell's meaning of `VAR=value`, `~/`, `$HOME/` and `$PWD/`.
+
+    Raises a UsageError for another variable in the program.
+    """
     own = _words_before_script(words)
-    expanded = [_HOME.sub(lambda found: (found[1] or "") + os.path.expanduser("~"), word) for word in words[:own]]
-    return [*(["env"] if re.match(r"\w+=", words[0]) else []), *expanded, *words[own:]]
+    expanded = [*map(_expanded, words[:own]), *words[own:]]
+    if (name := program(expanded)).startswith("$"):
+        raise UsageError(f"the program is {name}, but no shell replaces the variable: write its path, or sh -c '...'")
+    return ["env", *expanded] if re.match(r"\w+=", words[0]) else expanded
+
+
+def _expanded(word: str) -> str:
+    relative = _WORKING_DIRECTORY.sub("./", word)
+    return _HOME.sub(lambda found: (found[1] or "") + os.path.expanduser("~"), relative)
 
 
 def _words_before_script(words: Sequence[str]) -> int:
@@ -52,7 +60,8 @@ def _words_before_script(words: Sequence[str]) -> int:
     for place, word in enumerate(words):
         if is_after_shell and _SCRIPT_FLAG.fullmatch(word):
             return place + 1
-        is_after_shell = os.path.basename(word) in _SHELLS or (is_after_shell and word.startswith("-"))
+        is_option = word.startswith("-") or words[place - 1].endswith("o")  # as in `-euo pipefail`
+        is_after_shell = os.path.basename(word) in _SHELLS or (is_after_shell and is_option)
     return len(words)
 
 
@@ -91,7 +100,8 @@ def _possible_names(word: str) -> Iterator[str]:
 def _searched(command: str, directory: Path) -> Iterator[str]:
     """The description's own directory may be large, so it counts only for the libraries in it."""
     for variable, value in _SEARCH_PATH.findall(command):
-        for name in map(os.path.normpath, filter(None, value.removesuffix("/*").split(":"))):
+        for entry in filter(None, value.split(":")):
+            name = os.path.normpath(entry.removesuffix("/*"))
             if name != "." and os.path.isdir(directory / name):
                 yield name
             elif name == "." and variable == "LD_LIBRARY_PATH=":

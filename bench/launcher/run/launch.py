@@ -169,9 +169,9 @@ def failures_of(record: Record, role: str) -> list[NodeFailed]:
 
 
 def without_consequences(record: Record) -> list[LaunchError]:
-    """The failures to show. Clients fail when a server does, and the verdict explains an INVALID client.
+    """The failures to show. It omits a client's if a failed server, a broken contract or the verdict explains it.
 
-    A broken contract explains the other clients, and is the cause if a probe has ended a server.
+    A broken contract is always shown, because its probe may have ended the server.
     """
     clients = failures_of(record, "client")
     has_cause = bool(failures_of(record, "server")) or any(it.kind == CONTRACT for it in clients)

@@ -18,14 +18,16 @@ STANDARD_BATCHES = ("--batch-size", older_programs.STANDARD_JOB["batch-size"])
 BATCH_SIZE_FLAG = "--default-batch-size"
 # Appended to a run's flags, these make it a probe: a short run that shows which load its store needs.
 PROBE = ("--secs", "1", "--warmup-secs", "0")
+# A store that answers a load within this time keeps it. The client's own trial has the same rule.
+DRAIN_SECS_MAX = 2
 
 
-def is_reduced(summary: Summary) -> bool:
+def is_reduced_for_speed(summary: Summary) -> bool:
     """Whether the default load has smaller batches because a store is slow."""
     return summary.get("flags", {}).get("reduced-load") == "a slow store"
 
 
-def has_small_batches(summary: Summary) -> bool:
+def is_reduced(summary: Summary) -> bool:
     """Whether the default load has smaller batches for any reason, such as long values."""
     return "reduced-load" in summary.get("flags", {})
 
@@ -35,6 +37,18 @@ def spread(operations: int, tasks: int, runs: Iterable[Summary]) -> int:
     # A read-modify-write has its get and its put in one batch.
     has_pairs = any("rmw" in run.get("workload", {}).get("mix", "") for run in runs)
     return max(operations // tasks, 2 if has_pairs else 1)
+
+
+def fitted_batch_size(summary: Summary, requests: int, usual: int) -> int:
+    """Halves `usual` until this run's store answers in time, if each client has so many `requests` at each server.
+
+    The result is at least 2, which every mix allows.
+    """
+    all_requests = requests * summary["clients"] * len(summary["per_server"])
+    size = usual
+    while size > 2 and size * all_requests > DRAIN_SECS_MAX * summary["ops_per_sec"]:
+        size //= 2
+    return size
 
 
 def batch_size(summary: Summary) -> int:

@@ -166,6 +166,7 @@ class Compare(Series):
             self.flags += load
             probes = self._probe(self._sides, "probe-load")
         self._bound_load(probes)
+        self._sides = {name: sides.with_pinned_batches(each, probes[name]) for name, each in self._sides.items()}
         for name, summary in probes.items() if self._is_interleaved else ():
             interleaved.check_settings(name, description.describe(summary))
         for number in range(1, self._rounds + 1):
@@ -196,7 +197,7 @@ class Compare(Series):
     def _run_with_load_of(self, request: Request, probe: Summary) -> Summary:
         """A store near the limit of speed may get a reduced load in a later run only. That run is repeated."""
         summary = self.run(request)
-        if not default_load.is_reduced(summary) or default_load.is_reduced(probe):
+        if not default_load.is_reduced_for_speed(summary) or default_load.is_reduced_for_speed(probe):
             return summary
         words = [*request.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(probe))]
         return self.run(replace(request, name=f"{request.name}-usual-load", words=words))

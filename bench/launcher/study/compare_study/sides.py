@@ -155,15 +155,22 @@ def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Sum
     if not is_open or is_bounded:
         return []
     if is_labelled:  # the tasks differ on purpose
-        sizes = [default_load.batch_size(run) for run in probes.values() if default_load.is_reduced(run)]
+        sizes = [default_load.batch_size(run) for run in probes.values() if default_load.is_reduced_for_speed(run)]
         return [default_load.BATCH_SIZE_FLAG, str(min(sizes))] if sizes else []
-    if reduced := [run for run in probes.values() if default_load.has_small_batches(run)]:
+    if reduced := [run for run in probes.values() if default_load.is_reduced(run)]:
         tasks = max(int(run["flags"]["tasks"]) for run in probes.values())
         size = default_load.spread(min(map(default_load.operations, reduced)), tasks, probes.values())
         return ["--tasks", str(tasks), "--batch-size", str(size)]
     if default_load.flags_of(probes["A"]) == default_load.flags_of(probes["B"]):
         return []
     return default_load.flags_of(max(probes.values(), key=default_load.operations))
+
+
+def with_pinned_batches(side: Side, probe: Summary) -> Side:
+    """A side whose store is slow keeps its probe's batch size. Each run would else choose its own."""
+    if not default_load.is_reduced_for_speed(probe):
+        return side
+    return replace(side, words=[*side.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(probe))])
 
 
 def with_equal_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary]) -> dict[str, Side] | None:

@@ -40,13 +40,7 @@ from bench.launcher.study.grid_studies import (
 )
 from bench.launcher.study.grid_studies.arguments import Arguments
 from bench.launcher.study.grid_studies.plan import Definition, Run
-from bench.launcher.study.grid_studies.study_dir import (
-    FORMAT_VERSION,
-    Row,
-    StudyDir,
-    default_placement,
-    has_slow_store,
-)
+from bench.launcher.study.grid_studies.study_dir import FORMAT_VERSION, Row, StudyDir, kept_choices
 from plots.summary import Summary
 
 PAUSE_SECS = 1
@@ -60,9 +54,14 @@ class Grid(Study):
         self._preset = presets.PRESETS[typed.command]
         machines = available_nodes.find_room(typed)
         name = typed.name or typed.command + ("-quick" if typed.quick else "")
-        self._define = partial(presets.definition, typed, machines, default_placement(typed.studies / name))
-        self._definition = definition = self._define(has_slow_store(typed.studies / name))
-        self._may_reduce_batches = self._preset.reduces_batches and "batch-size" not in typed.axes
+        self._define = partial(presets.definition, typed, machines, **kept_choices(typed.studies / name))
+        self._definition = definition = self._define()
+        fits_batch_size = self._preset.fits_batch_size and "batch-size" not in typed.axes
+        self._sizing_points = other_stores.points_with_default_load(definition) if fits_batch_size else []
+        if self._sizing_points:
+            self.dry_run_note = "Short runs come first. If they find a store slow, all runs get a smaller --batch-size."
+        # By load group: the short run with the smallest batches, if any had a result.
+        self._probed_loads: dict[str, Summary | None] = {}
         labels.check_points(definition)
         if definition.left_out:
             complain(available_nodes.left_out_notice(definition, machines.nodes))
@@ -97,8 +96,8 @@ class Grid(Study):
             other_stores.check_builds(self._definition, programs, self._folder.rows)
 
     def measure(self) -> None:
-        if self._may_reduce_batches and not self._folder.rows:
-            self._reduce_batches()
+        if not self._folder.rows:
+            self._fit_batch_size()
         if not self._runs:
             day = self._folder.rows[-1]["started_at"][:10]
             say(f"Nothing was measured now: the results are from {day}. More --repetitions add runs. {self._anew()}")
@@ -111,13 +110,26 @@ class Grid(Study):
             if row["verdict"] == "FAILED" and self.options.on_failure == "stop":
                 raise Stopped
 
-    def _reduce_batches(self) -> None:
-        """Gives all points small batches if a store is slow. It might else answer no batch in the measured window."""
-        smallest = self._smallest_load(other_stores.stores_with_default_load(self._definition), "batches")
-        if smallest is None or not default_load.is_reduced(smallest):
+    def _fit_batch_size(self) -> None:
+        """Gives all points smaller batches if a store is slow. It might else answer no batch in the measured window.
+
+        Raises a LaunchError if a store's speed stays unknown, because later sessions keep the size.
+        """
+        requests = other_stores.requests_max(self._definition) if self._sizing_points else 0
+        size = presets.LOAD_BATCH_SIZE
+        for number, run in enumerate(self._sizing_points if requests else ()):
+            outcome = self._probe(run, f"batches-{number}")
+            if not outcome.summary or not outcome.summary.get("ops_per_sec"):
+                raise LaunchError(
+                    f"{_no_result(run, outcome)}\nThe study needs it for its batch size: remove that cause, or give an "
+                    "axis like batch-size=2"
+                )
+            size = default_load.fitted_batch_size(outcome.summary, requests, size)
+        if size == presets.LOAD_BATCH_SIZE:
             return
-        self._runner.progress.say(f"a store is slow, so all points get batches of {presets.SLOW_STORE_BATCH_SIZE}")
-        self._definition = self._folder.definition = self._define(has_slow_store=True)
+        self._runner.progress.say(f"a store is slow, so all points get batches of {size}")
+        self._definition = self._define(fitted_batch_size=size)
+        self._folder.redefine(self._definition)
         self._runs = self._definition.runs()
 
     def _execute(self, run: Run) -> Row:
@@ -150,12 +162,12 @@ class Grid(Study):
         }
 
     def _run_with_equal_load(self, run: Run) -> tuple[Request, Outcome]:
-        """Executes a run. If a slow store reduces the default load, it does so for the run's whole load group."""
+        """Executes a run. All runs that differ only in their store or repetition get the same default batch size."""
         request = self._request(run)
-        first = other_stores.earlier_load(run, self._folder.rows) or self._load_of_group(run)
-        if first is None or not default_load.is_reduced(first):
+        first = other_stores.earlier_load(run, self._folder.rows) or self._probe_group(run)
+        if first is None or not default_load.is_reduced_for_speed(first):
             outcome = self._runner.run(self._folder.path, request)
-            if first is None or not default_load.is_reduced(outcome.summary or {}):
+            if first is None or not default_load.is_reduced_for_speed(outcome.summary or {}):
                 return request, outcome
             # Only this run found the store slow, so it is repeated with the load of the group's first run.
             self._runner.progress.add(1)
@@ -163,27 +175,32 @@ class Grid(Study):
         request = replace(request, words=words)
         return request, self._runner.run(self._folder.path, request)
 
-    def _load_of_group(self, run: Run) -> Summary | None:
-        smallest = self._smallest_load(other_stores.probed_stores(self._definition, run), str(run.order))
-        if smallest and default_load.is_reduced(smallest):
+    def _probe_group(self, run: Run) -> Summary | None:
+        """Probes each store of a run's load group that may be slow, once. Returns the run with the smallest batches."""
+        group = other_stores.load_group(run)
+        if group in self._probed_loads:
+            return self._probed_loads[group]
+        summaries = []
+        for number, probed in enumerate(other_stores.probed_stores(self._definition, run)):
+            outcome = self._probe(probed, f"{run.order}-{number}")
+            if outcome.summary and outcome.summary.get("ops_per_sec"):
+                summaries.append(outcome.summary)
+            else:
+                self._runner.progress.say(_no_result(probed, outcome))
+        self._probed_loads[group] = smallest = min(summaries, key=default_load.batch_size, default=None)
+        if smallest and default_load.is_reduced_for_speed(smallest):
             size = default_load.batch_size(smallest)
             self._runner.progress.say(f"a store is slow, so all stores get batches of {size:,} at this point")
         return smallest
 
-    def _smallest_load(self, probes: list[Run], name: str) -> Summary | None:
-        """Makes a short run that does not count at each of these points, and returns that with the smallest batches."""
-        summaries = []
-        for number, probed in enumerate(probes):
-            words = [*without_flags(self._definition.words(probed), ["--event"]), *default_load.PROBE]
-            self._runner.progress.add(1)
-            request = Request(f"probes/{name}-{number}", words, f"load of {point_texts.describe(probed.point)}")
-            outcome = self._runner.run(self._folder.path, request)
-            if outcome.summary and outcome.summary.get("ops_per_sec"):
-                summaries.append(outcome.summary)
-            else:
-                text = f"the run for the {request.label} has no figure, so it reduces no load"
-                self._runner.progress.say(": ".join(filter(None, [text, outcome.reason])))
-        return min(summaries, key=default_load.batch_size, default=None)
+    def _probe(self, run: Run, name: str) -> Outcome:
+        """Makes a short run that does not count. Raises a LaunchError if it says nothing about the store."""
+        words = [*without_flags(self._definition.words(run), ["--event"]), *default_load.PROBE]
+        self._runner.progress.add(1)
+        request = Request(f"probes/{name}", words, f"load of {point_texts.describe(run.point)}")
+        outcome = self._runner.run(self._folder.path, request)
+        outcome.require_result()
+        return outcome
 
     def conclude(self) -> int:
         self._print_tables()
@@ -241,3 +258,9 @@ def busy_loop() -> Iterator[None]:
             yield
         finally:
             loop.kill()
+
+
+def _no_result(run: Run, outcome: Outcome) -> str:
+    reasons = [outcome.reason, *(outcome.summary or {}).get("reasons", [])]
+    cause = next(filter(None, reasons), "no operation was answered")
+    return f"the short run with {point_texts.describe(run.point)} gave no result, see {outcome.files}: {cause}"

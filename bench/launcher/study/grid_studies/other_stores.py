@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from math import prod
 from pathlib import Path
 
 from bench.launcher.command_line.arguments import Config
@@ -25,6 +26,7 @@ OWN_FEATURES = {
 }
 THREADS_GRID = "server threads"
 STORE_AXES = ("store", "target")
+LOAD_AXES = (*default_load.SETTINGS, "window", "in-flight", "rate")
 # Of all clients to one server. A simple server fails at 1,024 open files.
 CONNECTIONS_MAX = 1000
 # Of a client with the default load, which then has as many tasks.
@@ -82,19 +84,25 @@ def probed_stores(study: Definition, run: Run) -> list[Run]:
     return [each for each in group if _may_be_slow(parse_launcher_args(study.words(each)))]
 
 
-def stores_with_default_load(study: Definition) -> list[Run]:
-    """For each store that may be slow: its last point, without tasks and batch size. That point has the most writes."""
-    last = {}
+def points_with_default_load(study: Definition) -> list[Run]:
+    """The study's points whose stores may be slow, without the axes that name a load."""
+    runs = {}
     for part, point in study.points:
-        run = Run(0, part, {axis: value for axis, value in point.items() if axis not in default_load.SETTINGS}, 0)
-        words = study.words(run)
-        if not default_load.is_named(words) and _may_be_slow(parse_launcher_args(words)):
-            last[tuple(map(point.get, STORE_AXES))] = run
-    return list(last.values())
+        run = Run(0, part, {axis: value for axis, value in point.items() if axis not in LOAD_AXES}, 0)
+        runs[run.key] = run
+    return [run for run in runs.values() if _may_be_slow(parse_launcher_args(study.words(run)))]
+
+
+def requests_max(study: Definition) -> int:
+    """The most requests that a client has at one server, at any point. It is 0 if another flag bounds all loads."""
+    labels = [label_of(study.words(Run(0, part, point, 0))) for part, point in study.points]
+    unbounded = [label for label in labels if not {"in-flight", "rate"} & label.keys()]
+    factors = [(label.get("tasks", "1"), label.get("window", "1")) for label in unbounded]
+    return max((prod(int(text) for text in pair if text.isdecimal()) for pair in factors), default=0)
 
 
 def _may_be_slow(config: Config) -> bool:
-    """Of the known stores, only those that are built for disks are."""
+    """Described and running stores may be slow. So may known stores that are built for disks."""
     if config.store:
         return config.store.directory is not None or config.store.has_files_in_memory
     return "://" in (config.target or "")

@@ -79,8 +79,10 @@ class Definition:
     launcher_args: list[str]
     # Of runs whose flags name none. A study whose first runs had p mod N keeps it, so that its points stay comparable.
     default_placement: str = "load"
-    # Whether a store has proved too slow for the preset's batch size. A later session keeps this finding.
-    has_slow_store: bool = False
+    # Replaces the preset's batch size, because a store is too slow for that. A later session keeps it.
+    fitted_batch_size: int | None = None
+    # A study whose first runs had no connection for each task keeps that, so that its points stay comparable.
+    shares_connections: bool = False
     # The keys of the points that do not fit the nodes, with repetition 0. A later session may have more nodes.
     left_out: frozenset[str] = frozenset()
     # Precede `client_args`. They follow from the kind, so study.json does not have them.

@@ -21,8 +21,7 @@ from plots import older_programs
 T = TypeVar("T")
 # The client's default once its tasks are given.
 BATCH_SIZE_DEFAULT = int(older_programs.STANDARD_JOB["batch-size"])
-# The smallest that every mix allows: a read-modify-write has its get and its put in one batch.
-SLOW_STORE_BATCH_SIZE = 2
+LOAD_BATCH_SIZE = 1024
 # A study's highest load on a testbed, over the testbed's default load. More would wait in queues for most of a run.
 TESTBED_LOAD_FACTOR_MAX = 4
 # The flag of run-cluster.sh for servers that run already.
@@ -65,11 +64,15 @@ class Preset:
     has_busy_loops: bool = False
     is_standard_job: bool = False  # instead of the default load
     has_connection_per_task: bool = False  # to a store from a description
-    reduces_batches: bool = False  # for a slow store, unless the user gives the axis batch-size
+    fits_batch_size: bool = False  # whether a slow store gets smaller batches. The user's axis batch-size overrides it
 
 
 def definition(
-    arguments: Arguments, room: Room, default_placement: str = Definition.default_placement, has_slow_store: bool = False
+    arguments: Arguments,
+    room: Room,
+    default_placement: str = Definition.default_placement,
+    fitted_batch_size: int | None = None,
+    shares_connections: bool = False,
 ) -> Definition:
     """The study that a command line asks for, without the points that do not fit the nodes; raises UsageError."""
     preset, quick = PRESETS[arguments.command], arguments.quick
@@ -81,8 +84,8 @@ def definition(
     is_placed = default_placement != "load" or PLACING & {*axes, *flag_names(arguments.launcher_args)}
     if arguments.command == "skew" and not is_placed:
         axes = axes | {"placement": ["modulo", "load"]}
-    if has_slow_store:
-        axes = {"batch-size": [SLOW_STORE_BATCH_SIZE], **axes}
+    if fitted_batch_size:
+        axes = {"batch-size": [fitted_batch_size], **axes}
     found = Definition(
         kind=arguments.command,
         title=arguments.title or preset.title,
@@ -94,13 +97,14 @@ def definition(
         client_args=" ".join(filter(None, (preset.client_args, arguments.client_args))),
         launcher_args=launcher_args(arguments, room),
         default_placement=default_placement,
-        has_slow_store=has_slow_store,
+        fitted_batch_size=fitted_batch_size,
+        shares_connections=shares_connections,
     )
     found.check()
     found = other_stores.fitted(found)
     if preset.is_standard_job or _mixes_loads(found):
         found = replace(found, load_args=" ".join(default_load.STANDARD_BATCHES))
-    if preset.has_connection_per_task:
+    if preset.has_connection_per_task and not shares_connections:
         found = other_stores.with_connection_per_task(found)
     return fitted(found, room.nodes) if room.nodes else found
 
@@ -222,7 +226,7 @@ MIXES = "mix=95/5,50/50,5/95"
 
 
 def load(quick: bool, _room: Room) -> Grids:
-    return {"load": (MIXES, "tasks=1..64*8" if quick else "tasks=1..256*2", "batch-size=1024")}
+    return {"load": (MIXES, "tasks=1..64*8" if quick else "tasks=1..256*2", f"batch-size={LOAD_BATCH_SIZE}")}
 
 
 def skew(quick: bool, room: Room) -> Grids:
@@ -330,7 +334,7 @@ PRESETS = {
         has_connection_per_task=True,
     ),
     "scaling": Preset("Scaling over batch size, tasks, servers, clients and server threads", scaling),
-    "load": Preset("Latency and failures under rising load", load, has_connection_per_task=True, reduces_batches=True),
+    "load": Preset("Latency and failures under rising load", load, has_connection_per_task=True, fits_batch_size=True),
     "skew": Preset("Shares of the servers under skew", skew),
     "replication": Preset("Latency and failures of a cluster with 1 and with 3 replicas", replication, (3, 1)),
     "faults": Preset(

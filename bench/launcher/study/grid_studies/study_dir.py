@@ -41,7 +41,7 @@ KEYS = (
 FREE_MIB_MIN = 64
 Row = dict[str, Any]
 # The values of a definition in a study.json that lacks them.
-IMPLIED = {"default_placement": "modulo", "has_slow_store": False}
+IMPLIED = {"default_placement": "modulo", "fitted_batch_size": None, "shares_connections": True}
 
 
 class StudyDir:
@@ -103,6 +103,11 @@ class StudyDir:
         self._rows[_key(row)] = row
         self._write_overview()
 
+    def redefine(self, definition: Definition) -> None:
+        """Replaces the definition of a study that has no run yet."""
+        self.definition = definition
+        self._write_overview()
+
     def check_space(self) -> None:
         """Raises a LaunchError if the disk is full, or nearly so."""
         free_mib = shutil.disk_usage(self.path).free >> 20
@@ -135,17 +140,16 @@ class StudyDir:
 
 def default_placement(path: Path) -> str:
     """The default placement of the study in this directory; that of a new study if it has no run."""
-    return _stored_definition(path)["default_placement"] if _has_runs(path) else Definition.default_placement
+    return kept_choices(path).get("default_placement", Definition.default_placement)
 
 
-def has_slow_store(path: Path) -> bool:
-    """Whether the study in this directory has reduced its batches."""
-    return _has_runs(path) and _stored_definition(path)["has_slow_store"]
-
-
-def _has_runs(directory: Path) -> bool:
-    results = directory / "results.jsonl"
-    return results.is_file() and results.stat().st_size > 0
+def kept_choices(path: Path) -> dict[str, Any]:
+    """The values of a definition that no flag gives, from the study in this directory; none if it has no run."""
+    results = path / "results.jsonl"
+    if not results.is_file() or not results.stat().st_size:
+        return {}
+    begun = _stored_definition(path)
+    return {name: begun[name] for name in IMPLIED}
 
 
 def _stored_definition(directory: Path) -> dict[str, Any]:

@@ -236,7 +236,7 @@ class Stores(Series):
         except LaunchError as error:  # the store's own runs show the failure
             self.tolerate(error)
             return
-        if default_load.is_reduced(summary):
+        if default_load.is_reduced_for_speed(summary):
             size = default_load.spread(default_load.operations(summary), TASKS, [summary])
             self._reduce_batches(size, f"{row.name} is slow")
 

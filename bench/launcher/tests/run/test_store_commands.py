@@ -51,6 +51,8 @@ def written(directory: Path, command: str | list[str] = "server {port}", **keys:
         ("perf record -o {results}/perf.data ./server {port}", "server"),
         ("PYTHONPATH=lib:/usr/lib python3 -m util {port}", "lib"),
         ("java -cp ./lib/* Main {port}", "lib"),
+        ("java -cp 'lib/*:.' Main {port}", "lib"),
+        ("LD_LIBRARY_PATH=$PWD/lib valkey-server {port}", "lib"),
         ("LD_LIBRARY_PATH=. valkey-server {port}", "alloc.so,b.so"),
         ("DB_PATH=./data sh -c 'server {port} >> alloc.so'", "server"),
         ("sh -c 'cd lib && LD_LIBRARY_PATH=.. valkey-server {port}'", ""),
@@ -70,7 +72,7 @@ def test_the_users_list_decides_within_a_search_path(tmp_path: Path) -> None:
     ("keys", "words"),
     [
         ({"command": "valkey-server --config=../above.conf {port}"}, "above.conf is outside"),
-        ({"command": "$HOME/server {port}"}, "no shell replaces"),
+        ({"command": "$BIN/server {port}"}, "no shell replaces"),
         ({"files": ["~/lib"]}, "outside"),
         ({"options": "serial"}, "a list like"),
         ({"options": ["serial, text"]}, "a list like"),
@@ -88,10 +90,12 @@ def test_a_description_that_cannot_work_is_refused(keys: dict, words: str, tmp_p
         (["A=~/a", "~/server", "{port}"], ["env", "A=/home/me/a", "/home/me/server", "{port}"]),
         ("sh -c '~/server {port}'", ["sh", "-c", "~/server {port}"]),
         ("bash -l -c '~/srv {port}'", ["bash", "-l", "-c", "~/srv {port}"]),
+        ("bash -euo pipefail -c '~/srv {port}'", ["bash", "-euo", "pipefail", "-c", "~/srv {port}"]),
+        ("A=$PWD/a:${HOME}/b $HOME/srv {port}", ["env", "A=./a:/home/me/b", "/home/me/srv", "{port}"]),
         ("redis-server \\\n  --port \\ \r\n{port}\n --save ''", ["redis-server", "--port", "{port}", "--save", ""]),
     ],
 )
-def test_the_home_directory_and_continued_lines_are_read_as_by_a_shell(
+def test_directories_and_continued_lines_are_read_as_by_a_shell(
     command: str | list[str], words: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HOME", "/home/me")

@@ -11,7 +11,7 @@ from mock_runs import MockRuns
 from bench.launcher.study.engine.execution import Execution
 from bench.launcher.study.engine.outcome import OUTPUT
 from bench.launcher.study.engine.study import execute
-from bench.launcher.study.grid_studies import arguments
+from bench.launcher.study.grid_studies import arguments, other_stores
 from bench.launcher.study.grid_studies.grid import Grid
 
 
@@ -22,11 +22,13 @@ def mine(tmp_path: Path) -> str:
     return str(path)
 
 
-def grid(runs: MockRuns, name: str, *words: str, flags: tuple[str, ...] = ()) -> list[dict]:
+def grid(runs: MockRuns, name: str, *words: str, flags: tuple[str, ...] = (), exit_code: int = 0) -> list[dict]:
     own = ["--studies", str(runs.studies), "--no-report", "--pause", "0", "--repetitions", "2"]
     line = [name, *own, *words, "--", "--local", "--bin-dir", str(runs.programs), *flags]
     # The study's `main` would block SIGHUP in this process, and in the launchers of all later tests.
-    assert execute(Grid(arguments.parse(line))) == 0
+    study = Grid(arguments.parse(line))
+    with study._folder.lock:  # the next session would else wait for this process to end
+        assert execute(study) == exit_code
     return [json.loads(line) for line in (runs.studies / name / "results.jsonl").read_text().splitlines()]
 
 
@@ -45,17 +47,55 @@ def test_a_store_that_is_slow_only_in_a_later_run_keeps_the_load_of_the_first(ru
 
 
 @pytest.mark.parametrize(
-    ("is_slow", "axes", "batch_size"), [(True, (), "2"), (False, (), "1024"), (True, ("batch-size=64",), "64")]
+    ("ops_per_sec", "axes", "batch_size"),
+    [
+        (100, (), "2"),
+        (10_000, (), "256"),
+        (10_000, ("window=4",), "64"),
+        (40_000, (), "1024"),
+        (100, ("batch-size=64",), "64"),
+        (100, ("in-flight=64",), "1024"),
+    ],
 )
-def test_load_reduces_its_own_batch_size_for_a_slow_store_and_keeps_it_in_a_later_session(
-    is_slow: bool, axes: tuple[str, ...], batch_size: str, runs: MockRuns, mine: str
+def test_load_fits_its_batches_to_the_slowest_mix_and_keeps_them_in_a_later_session(
+    ops_per_sec: int, axes: tuple[str, ...], batch_size: str, runs: MockRuns, mine: str
 ) -> None:
     words = ["load", f"store=redis,{mine}", "tasks=1,64", *axes]
-    runs.is_slow = lambda given: is_slow and given["store"] == mine
+    runs.on_run = lambda summary: "read=0.5" in summary["flags"]["mix"] and summary.update(ops_per_sec=ops_per_sec)
     assert len(grid(runs, *words, "--repetitions", "1")) == 12
-    runs.is_slow = lambda _: False
+    runs.on_run = lambda _: None
     rows = grid(runs, *words)
     assert len(rows) == 24 and {row["summary"]["flags"]["batch-size"] for row in rows} == {batch_size}
+
+
+def test_load_begins_only_when_it_knows_the_speed_of_its_store(
+    runs: MockRuns, mine: str, capfd: pytest.CaptureFixture
+) -> None:
+    words = ["load", "tasks=64", "mix=95/5"]
+    runs.on_run = lambda summary: summary.update(ops_per_sec=0, verdict="INVALID", reasons=["it was not built"])
+    assert grid(runs, *words, flags=("--store", mine), exit_code=1) == []
+    assert "it was not built" in capfd.readouterr().err
+    runs.on_run = lambda summary: summary.update(ops_per_sec=100)
+    assert {row["flags"]["batch-size"] for row in grid(runs, *words, flags=("--store", mine))} == {2}
+
+
+def test_a_load_study_that_began_with_shared_connections_keeps_them(
+    runs: MockRuns, mine: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    words = ["load", "tasks=64", "mix=95/5"]
+    with monkeypatch.context() as released:
+        released.setattr(other_stores, "with_connection_per_task", lambda study: study)
+        grid(runs, *words, "--repetitions", "1", flags=("--store", mine))
+    path = runs.studies / "load/study.json"
+    overview = json.loads(path.read_text())
+    del overview["definition"]["shares_connections"], overview["definition"]["fitted_batch_size"]
+    path.write_text(json.dumps(overview))
+    assert ["connections" in row["flags"] for row in grid(runs, *words, flags=("--store", mine))] == [False, False]
+
+
+def test_a_sweep_probes_a_store_only_once_if_a_file_names_the_load(runs: MockRuns, mine: str) -> None:
+    runs.on_run = lambda summary: summary["flags"].pop("default-load")
+    assert len(grid(runs, "sweep", f"store=redis,{mine}")) == 4 == len(runs.summaries) - 1
 
 
 def test_a_run_that_exceeds_its_limit_shows_the_clients_last_hint(tmp_path: Path) -> None:
@@ -91,6 +131,12 @@ def test_compare_keeps_the_connections_and_the_bound_in_bytes(a: str, b: str, lo
     runs.on_run = lambda summary: summary["flags"].get("workload") and summary.update(workload={"mix": "rmw=1"})
     assert runs.study("compare", a, b, "--rounds", "2") == 0
     assert {(summary["flags"]["tasks"], summary["flags"]["batch-size"]) for summary in runs.summaries[-8:]} == {load}
+
+
+def test_a_slow_side_keeps_the_batches_of_its_probe_beside_a_given_load(runs: MockRuns) -> None:
+    runs.is_slow = lambda _: not runs.summaries
+    assert runs.study("compare", "--connections 2", "--tasks 64 --batch-size 1", "--rounds", "2") == 0
+    assert {summary["flags"]["batch-size"] for summary in runs.summaries} == {"4", "1"}
 
 
 def test_compare_gives_no_flag_for_slow_stores_to_sides_with_long_values(runs: MockRuns) -> None:
