@@ -107,7 +107,7 @@ fn check_text(key_hash: u64, value: &[u8]) -> Result<Option<Stamp>, ValueFault> 
     Ok(stamp)
 }
 
-/// The digits of a text value of this length, and further ones without end.
+/// An endless stream of digits. Its first `value_bytes` are the value.
 fn text(key_hash: u64, stamp: Stamp, value_bytes: usize) -> impl Iterator<Item = u8> {
     let (stamp, stamp_digits) = if value_bytes >= STAMPED_TEXT_BYTES_MIN {
         (stamp, STAMP_DIGITS)

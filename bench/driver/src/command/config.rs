@@ -1,6 +1,7 @@
 //! The validated configuration, in which every option has a value and all flags fit each other. `args` defines each flag, its
 //! default and its allowed values.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,8 +49,8 @@ pub(crate) struct Config {
     target_flags: Vec<(&'static str, String)>,
     /// Whether the targets may go down and return.
     pub(crate) reconnects: bool,
-    /// Present if the launcher has started the store for this run: its machines' ids and their memory, as far as they are known.
-    pub(crate) started_store: Option<Vec<(u64, u64)>>,
+    /// Present if the launcher has started the store for this run: the bytes of memory of each known machine, by its id.
+    pub(crate) started_store: Option<BTreeMap<u64, u64>>,
     pub(crate) spec: Spec,
     pub(crate) mix_flag: MixFlag,
     pub(crate) overwrite: Overwrite,
@@ -138,7 +139,7 @@ impl Config {
         check_connections(args, threads)?;
         check_workers(args.client, threads)?;
         let watch_list = watch_list(args, &spec)?.map(Arc::new);
-        let targets = targets::of_run(args, &spec)?;
+        let targets = targets::of_run(args, &spec, &load)?;
         let hosts = hosts(args, &targets);
         let mix_flag = args
             .mix
@@ -147,7 +148,6 @@ impl Config {
             return Err(mix_flag.wrong(SCANS_NEED));
         }
         let has_load_trial = load.is_open && !targets.is_empty();
-        let window = load.window;
         Ok(Self {
             hosts,
             target_flags: targets::flags(args),
@@ -164,8 +164,8 @@ impl Config {
             has_load_trial,
             tasks: load.tasks,
             batch_size: load.batch_size,
-            window,
-            partial_window: window,
+            window: load.window,
+            partial_window: load.window,
             loading_tasks: load.loading_tasks(),
             loading_window: args.window.unwrap_or(1),
             has_waves: false,

@@ -1,6 +1,6 @@
 //! The flags for another store, and the targets that they come to: one, or one for each shard.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use batchkv_cli::credentials::credentials;
 use batchkv_protocol::limits::PARTITIONS_MAX;
@@ -10,6 +10,7 @@ use batchkv_workload::{Kind, Spec, ValueFormat};
 
 use crate::command::args::{HostsArgs, RunArgs};
 use crate::command::config_error::{ConfigError, wrong};
+use crate::command::load_size::LoadSize;
 use crate::placement::{deal, deal_request};
 
 /// The store that was named instead of servers of batchkv.
@@ -36,7 +37,11 @@ pub(super) fn value_format(servers: &HostsArgs) -> Result<ValueFormat, ConfigErr
 }
 
 /// The targets of a run, by the index of their server; none for batchkv.
-pub(super) fn of_run(args: &RunArgs, spec: &Spec) -> Result<Vec<Target>, ConfigError> {
+pub(super) fn of_run(
+    args: &RunArgs,
+    spec: &Spec,
+    load: &LoadSize,
+) -> Result<Vec<Target>, ConfigError> {
     let Some(target) = target(&args.servers)? else {
         return Ok(Vec::new());
     };
@@ -52,7 +57,7 @@ pub(super) fn of_run(args: &RunArgs, spec: &Spec) -> Result<Vec<Target>, ConfigE
     settings.has_deletes = spec.mix().share(Kind::Delete) > 0.0;
     settings.has_conditional_puts = spec.mix().share(Kind::CompareAndSet) > 0.0;
     settings.only_reads = only_reads(args, spec);
-    settings.overwrites = overwrites(args, spec);
+    settings.overwrites = overwrites(args, spec, load);
     settings.key_prefix = spec.keys().prefix().unwrap_or_default().to_owned();
     settings.value_bytes_max = spec.value_sizes().bytes_max();
     settings.has_one_connection = args.connections == Some(1);
@@ -69,14 +74,16 @@ fn only_reads(args: &RunArgs, spec: &Spec) -> bool {
     args.no_load && !has_writes && !args.cache && args.check_linearizability.is_none()
 }
 
-fn overwrites(args: &RunArgs, spec: &Spec) -> bool {
+fn overwrites(args: &RunArgs, spec: &Spec, load: &LoadSize) -> bool {
     let kinds = [Kind::Update, Kind::ReadModifyWrite, Kind::CompareAndSet];
     let has_updates = kinds.into_iter().any(|kind| spec.mix().share(kind) > 0.0);
-    has_updates || args.cache || args.check_linearizability.is_some()
+    // The trial of the load sends puts of loaded records in place of all other writes.
+    let has_trial_puts = load.is_open && !args.no_load && spec.mix().share(Kind::Read) < 1.0;
+    has_updates || has_trial_puts || args.cache || args.check_linearizability.is_some()
 }
 
 /// See `Config::started_store`.
-pub(super) fn started_store(args: &RunArgs) -> Option<Vec<(u64, u64)>> {
+pub(super) fn started_store(args: &RunArgs) -> Option<BTreeMap<u64, u64>> {
     let machines = args.store_machines.iter().copied();
     let memories = args.store_memory_bytes.iter().copied();
     args.store_name

@@ -20,7 +20,7 @@ pub(crate) enum Message {
     Connected(usize),
     /// A second is over.
     Second(Box<FinishedSecond>),
-    /// Twice per second, and before `Done`.
+    /// Sent twice per second, and before `Done`.
     Progress(WorkerProgress),
     /// Another store's reason for one of the first failed operations.
     StoreError(String),
@@ -38,14 +38,13 @@ pub(crate) enum Message {
     Finished(Box<WorkerTotals>),
 }
 
-/// How far a worker has come.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WorkerProgress {
     pub(crate) worker: usize,
     pub(crate) last_answer: Instant,
     /// The operations of the whole run that have ended.
     pub(crate) ended: u64,
-    /// The operations that the current step still waits for. In the workload these are the generated ones.
+    /// The operations that are left in this stage. In the workload: those that are generated and unanswered.
     pub(crate) left: u64,
 }
 

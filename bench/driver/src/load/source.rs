@@ -117,13 +117,22 @@ impl Source {
         ]);
         let operations = batch_size * config.hosts.len();
         let share = |kind| config.spec.mix().share(kind);
-        // Without loading, a put in place of a delete or an insert could create a record that the workload never writes.
-        let put_share = if config.load {
+        let put_share = if config.cache {
+            // In a cold cache, a put follows each get.
+            1.0 - share(Kind::Read) / 2.0
+        } else if config.load {
             1.0 - share(Kind::Read)
         } else {
+            // A put in place of a delete or an insert could create a record that the workload never writes.
             share(Kind::Update) + share(Kind::ReadModifyWrite) + share(Kind::CompareAndSet)
         };
-        let records = (0..operations).map(|_| random.below(config.spec.records()));
+        // Puts of more records would warm a cache.
+        let tried_records = if config.cache {
+            1
+        } else {
+            config.spec.records()
+        };
+        let records = (0..operations).map(|_| random.below(tried_records));
         Self::Mixed(MixedSteps {
             records: records.collect(),
             put_share,

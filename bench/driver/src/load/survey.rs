@@ -46,7 +46,7 @@ impl UserRecords {
 }
 
 /// Whether the run writes the records below `--records`, and not only new ones.
-pub(crate) fn overwrites_records(config: &Config) -> bool {
+fn overwrites_records(config: &Config) -> bool {
     let has = |kind| config.spec.mix().share(kind) > 0.0;
     let writes = [
         Kind::Update,

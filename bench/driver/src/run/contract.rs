@@ -4,16 +4,19 @@
 //! when the run has trouble, and else the trial of the order after the run.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use batchkv_targets::{Diagnosis, Occasion, Target};
 
 use super::Run;
+use super::progress::Activity;
 use crate::terminal::say;
 
 /// A running store gets its diagnosis when it has answered nothing for this long before the workload.
 const STALL_TIME: Duration = Duration::from_secs(2);
+/// The same in the trial of the load, where a slow store needs up to 4 s for a round.
+const TRIAL_STALL_TIME: Duration = Duration::from_secs(6);
 
 /// The run has not begun, because the store breaks its contract. The text has several lines.
 #[derive(Debug, thiserror::Error)]
@@ -97,7 +100,9 @@ impl Run {
                 self.outcome.wrong_order = Some(finding);
                 None
             }
-            Diagnosis::WrongReply(text) | Diagnosis::NoReply(text) => Some(text),
+            Diagnosis::WrongReply(text)
+            | Diagnosis::NoReply(text)
+            | Diagnosis::OnlyFirstConnection(text) => Some(text),
             _ => None,
         }
     }
@@ -110,12 +115,29 @@ impl Run {
         if !is_own_job || is_known {
             return None;
         }
+        let began = Instant::now();
         let diagnosis = target
             .try_contract(occasion, self.next_probe_id(), warn)
             .await;
-        let has_breach = !matches!(diagnosis, Diagnosis::Kept | Diagnosis::NotTried);
-        self.has_diagnosis |= is_trouble && has_breach;
-        self.take_diagnosis(diagnosis)
+        let is_silent = matches!(
+            diagnosis,
+            Diagnosis::NoReply(_) | Diagnosis::OnlyFirstConnection(_)
+        );
+        if is_silent && self.has_answer_after(began) {
+            // The probes have only waited for the workers' batches.
+            return None;
+        }
+        let text = self.take_diagnosis(diagnosis);
+        self.has_diagnosis |= is_trouble && text.is_some();
+        text
+    }
+
+    /// Takes the workers' waiting reports, and says whether they have an answer after this instant.
+    fn has_answer_after(&mut self, instant: Instant) -> bool {
+        while let Ok(message) = self.reports.try_recv() {
+            self.take(message);
+        }
+        self.last_answer > instant
     }
 
     /// Shows the rules that a running store breaks, as the likely cause of the run's trouble.
@@ -131,8 +153,13 @@ impl Run {
 
     /// Explains the first stall before the workload. The run waits on, because the store may only be slow.
     pub(super) async fn explain_stall(&mut self) {
+        let stall_time = match self.progress.activity() {
+            Activity::Survey | Activity::Load => STALL_TIME,
+            Activity::Trial => TRIAL_STALL_TIME,
+            _ => return,
+        };
         let quiet_since = self.last_answer.max(self.progress.began());
-        if self.progress.is_loading() && !self.has_stalled && quiet_since.elapsed() > STALL_TIME {
+        if !self.has_stalled && quiet_since.elapsed() > stall_time {
             self.has_stalled = true;
             self.explain_trouble().await;
         }

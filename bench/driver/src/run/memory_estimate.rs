@@ -24,7 +24,7 @@ pub(super) fn hopeless(config: &Config, servers: Option<&[&FullStatus]>) -> Opti
 
 /// As [`hopeless`], for another store that the launcher has started. Shards on one machine share its memory.
 pub(super) fn beyond_store_memory(config: &Config) -> Option<String> {
-    let machines: BTreeMap<u64, u64> = config.started_store.iter().flatten().copied().collect();
+    let machines = config.started_store.as_ref()?;
     if machines.is_empty() || !config.load {
         return None;
     }

@@ -308,10 +308,12 @@ impl Run {
 
     /// The time for unanswered requests when sending ends. For a cluster it includes the groups' deadline.
     fn drain_time(&self) -> Duration {
-        match self.outcome.roster.is_of_cluster() {
-            true => DRAIN_TIME + DEADLINE,
-            false if self.config.has_targets() => TARGET_DRAIN_TIME,
-            false => DRAIN_TIME,
+        if self.outcome.roster.is_of_cluster() {
+            DRAIN_TIME + DEADLINE
+        } else if self.config.has_targets() {
+            TARGET_DRAIN_TIME
+        } else {
+            DRAIN_TIME
         }
     }
 

@@ -1,25 +1,24 @@
-//! Pure: the lines that show a long step's progress, and the hints that a run will take far longer than its window.
+//! Pure: the lines that show a long stage's progress, and the hints that a run will take far longer than its window.
 
 use std::mem;
 use std::time::{Duration, Instant};
 
 use crate::command::config::Config;
-use crate::command::load_size::LoadOrigin;
 use crate::load::report::WorkerProgress;
 use crate::terminal::{counted, grouped};
 
-/// A step that is done sooner prints nothing.
+/// A stage that is done sooner prints nothing.
 const LINE_PAUSE: Duration = Duration::from_secs(2);
 /// A rate is estimated only after this time.
 const ESTIMATE_TIME: Duration = Duration::from_secs(2);
 /// While the mean rate grows by this factor between two reports, the time for loading is not estimated.
 const RISE_MIN: f64 = 1.3;
-/// Loading that needs longer gets a hint. The hint's records load within a sixth of this time.
+/// If loading takes longer, a hint suggests a `--records` that loads within 10 s.
 const LOADING_SECS_MAX: f64 = 60.0;
 /// A load that needs longer for its answers gets a hint.
 const DRAINING_SECS_MAX: f64 = 10.0;
 
-/// The steps of a run.
+/// The stages of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
     Survey,
@@ -34,7 +33,7 @@ pub(super) enum Activity {
 }
 
 impl Activity {
-    /// The first word of a line of progress; `None` if the step has another line for each second.
+    /// The first word of a line of progress; `None` if the stage has another line for each second.
     fn label(self) -> Option<&'static str> {
         match self {
             Self::Survey => Some("survey"),
@@ -48,15 +47,15 @@ impl Activity {
     }
 }
 
-/// The progress of all workers in the current step.
+/// The progress of all workers in the current stage.
 #[derive(Debug)]
 pub(super) struct Progress {
-    step: Activity,
+    activity: Activity,
     began: Instant,
     shown: Instant,
     /// By worker: its ended operations in the whole run, and those that it still waits for.
     workers: Vec<(u64, u64)>,
-    /// The ended operations of all workers when the step began.
+    /// The ended operations of all workers when the stage began.
     ended_before: u64,
     /// The rate of the step before, for a store that has not answered in this one.
     earlier_ops_per_sec: f64,
@@ -70,7 +69,7 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new(now: Instant) -> Self {
         Self {
-            step: Activity::Workload,
+            activity: Activity::Workload,
             began: now,
             shown: now,
             workers: Vec::new(),
@@ -83,26 +82,30 @@ impl Progress {
         }
     }
 
-    pub(super) fn begin(&mut self, step: Activity, now: Instant) {
+    pub(super) fn begin(&mut self, activity: Activity, now: Instant) {
         let ended = self.ended();
         if ended > 0 {
             self.earlier_ops_per_sec = ended as f64 / (now - self.began).as_secs_f64();
         }
-        self.step = step;
+        self.activity = activity;
         self.began = now;
         self.shown = self.began;
         self.ended_before += ended;
     }
 
-    /// The ended operations of the current step.
+    /// The ended operations of the current stage.
     fn ended(&self) -> u64 {
         let ended: u64 = self.workers.iter().map(|(ended, _)| ended).sum();
         ended.saturating_sub(self.ended_before)
     }
 
     /// Whether the run has not reached its workload, or the trial of its load.
-    pub(super) fn is_loading(&self) -> bool {
-        matches!(self.step, Activity::Survey | Activity::Load)
+    fn is_loading(&self) -> bool {
+        matches!(self.activity, Activity::Survey | Activity::Load)
+    }
+
+    pub(super) fn activity(&self) -> Activity {
+        self.activity
     }
 
     pub(super) fn began(&self) -> Instant {
@@ -138,16 +141,16 @@ impl Progress {
         if !is_unsteady && let Some(hint) = self.hint(config, ops_per_sec) {
             return Some(hint);
         }
-        let step = self.step.label()?;
+        let label = self.activity.label()?;
         if now < self.shown + LINE_PAUSE {
             return None;
         }
         self.shown = now;
         let line = format!(
-            "{step:<8} {secs:>4.0} s  {:>14} operations done",
+            "{label:<8} {secs:>4.0} s  {:>14} operations done",
             grouped(ended)
         );
-        if self.step == Activity::Closing {
+        if self.activity == Activity::Closing {
             return Some(line);
         }
         Some(format!("{line}, about {} left", grouped(left)))
@@ -155,7 +158,7 @@ impl Progress {
 
     fn hint(&mut self, config: &Config, ops_per_sec: f64) -> Option<String> {
         if self.is_loading() && ops_per_sec > 0.0 && !self.has_hinted_at_records {
-            let hint = records_hint(config, self.step, ops_per_sec);
+            let hint = records_hint(config, self.activity, ops_per_sec);
             self.has_hinted_at_records = hint.is_some();
             return hint;
         }
@@ -164,7 +167,7 @@ impl Progress {
         } else {
             self.earlier_ops_per_sec
         };
-        let has_workload = matches!(self.step, Activity::Workload | Activity::Draining);
+        let has_workload = matches!(self.activity, Activity::Workload | Activity::Draining);
         if has_workload && ops_per_sec > 0.0 && !self.has_hinted_at_load {
             // Later, a fault of the store would lower the mean rate.
             self.has_hinted_at_load = true;
@@ -174,7 +177,7 @@ impl Progress {
     }
 }
 
-fn records_hint(config: &Config, step: Activity, ops_per_sec: f64) -> Option<String> {
+fn records_hint(config: &Config, activity: Activity, ops_per_sec: f64) -> Option<String> {
     let records_per_sec = ops_per_sec * f64::from(config.member.clients);
     let secs = config.spec.records() as f64 / records_per_sec;
     if !config.load || secs <= LOADING_SECS_MAX {
@@ -182,7 +185,7 @@ fn records_hint(config: &Config, step: Activity, ops_per_sec: f64) -> Option<Str
     }
     let fitting = (records_per_sec * LOADING_SECS_MAX / 6.0).max(1.0);
     let records = 10_u64.pow(fitting.log10() as u32);
-    let at_least = if step == Activity::Survey {
+    let at_least = if activity == Activity::Survey {
         "at least"
     } else {
         "about"
@@ -195,17 +198,14 @@ fn records_hint(config: &Config, step: Activity, ops_per_sec: f64) -> Option<Str
     ))
 }
 
-/// An open loop's queue follows from its rate, and a default load is already fitted to another store.
+/// An open loop gets no hint, because its queue follows from its rate.
 fn load_hint(config: &Config, ops_per_sec: f64) -> Option<String> {
     let requests = config.tasks as usize * config.window * config.hosts.len();
     let in_flight = requests.saturating_mul(config.batch_size);
     let in_flight = in_flight.min(config.in_flight.unwrap_or(usize::MAX)) as u64;
     let in_flight = in_flight.min(config.operations.unwrap_or(u64::MAX));
     let secs = in_flight as f64 / ops_per_sec;
-    if config.offer.is_some()
-        || config.load_origin == LoadOrigin::Default
-        || secs <= DRAINING_SECS_MAX
-    {
+    if config.offer.is_some() || secs <= DRAINING_SECS_MAX {
         return None;
     }
     Some(format!(
@@ -233,17 +233,17 @@ mod tests {
     use super::*;
     use crate::command::args::Args;
 
-    /// The lines of a step that ends 100 operations per second, for 5 s.
-    fn lines(flags: &str, step: Activity) -> Vec<String> {
-        lines_of(flags, step, |secs| 100 * secs)
+    /// The lines of a stage that ends 100 operations per second, for 5 s.
+    fn lines(flags: &str, activity: Activity) -> Vec<String> {
+        lines_of(flags, activity, |secs| 100 * secs)
     }
 
-    fn lines_of(flags: &str, step: Activity, ended_by: fn(u64) -> u64) -> Vec<String> {
+    fn lines_of(flags: &str, activity: Activity, ended_by: fn(u64) -> u64) -> Vec<String> {
         let words = format!("batchkv-client --threads 1 {flags}");
         let config = Config::new(&Args::parse_from(words.split_whitespace()).run).unwrap();
         let began = Instant::now();
         let mut progress = Progress::new(began);
-        progress.begin(step, began);
+        progress.begin(activity, began);
         let take = |secs: u64| {
             let now = began + Duration::from_secs(secs);
             let report = WorkerProgress {
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_step_shows_its_progress_every_2_s() {
+    fn a_long_stage_shows_its_progress_every_2_s() {
         assert_eq!(
             lines("", Activity::Audit),
             [
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_given_load_that_drains_slowly_gets_a_hint() {
+    fn only_a_load_that_drains_slowly_gets_a_hint() {
         let [hint] = &lines("--tasks 8 --batch-size 2048", Activity::Workload)[..] else {
             panic!()
         };
@@ -292,12 +292,8 @@ mod tests {
                 && hint.ends_with("--in-flight 50"),
             "{hint}"
         );
-        for flags in [
-            "",
-            "--tasks 8 --batch-size 16",
-            "--in-flight 50",
-            "--rate 100",
-        ] {
+        assert_eq!(lines("", Activity::Workload).len(), 1);
+        for flags in ["--tasks 8 --batch-size 16", "--in-flight 50", "--rate 100"] {
             assert!(lines(flags, Activity::Workload).is_empty(), "{flags}");
         }
     }

@@ -98,7 +98,7 @@ async fn watch(
 ) -> anyhow::Result<ExitCode> {
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let last_breach = RefCell::new(None);
+    let last_breach = RefCell::default();
     let readiness = readiness::wait(&args.target, args.ready_secs, &last_breach, notify);
     tokio::pin!(readiness);
     let mut is_ready = false;
@@ -110,8 +110,9 @@ async fn watch(
                 if is_ready {
                     return Err(failure);
                 }
-                let _no_longer_of_use = timeout(readiness::LAST_PROBE_TIME, readiness).await;
-                return Err(match last_breach.take() {
+                // The probe only fills `last_breach`. Its own result says less than the store's failure.
+                let _ = timeout(readiness::LAST_PROBE_TIME, readiness).await;
+                return Err(match last_breach.take().text {
                     Some(breach) => anyhow::anyhow!("{failure:#} after a first probe.\n{breach}"),
                     None => failure,
                 });

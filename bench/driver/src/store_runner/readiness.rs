@@ -23,15 +23,22 @@ const CURE: &str = "make it listen on the {address} and {port} of its command";
 /// A store that has ended leaves this much time for the probe that was under way.
 pub(super) const LAST_PROBE_TIME: Duration = Duration::from_millis(200);
 
+/// The explanation of a probe that had no reply, and that may also have ended the store.
+#[derive(Default)]
+pub(super) struct LastBreach {
+    pub(super) text: Option<String>,
+    /// Whether the store has answered on its first connection. The later probes then only meet the consequences.
+    is_final: bool,
+}
+
 /// Waits for any reply to a get. If the reply is wrong, the client explains that.
-/// `last_breach` gets the explanation of the latest probe that had no reply, which may also have ended the store.
 ///
 /// # Errors
 /// When the store has not answered within `limit_secs`.
 pub(super) async fn wait(
     address: &StoreAddress,
     limit_secs: u32,
-    last_breach: &RefCell<Option<String>>,
+    last_breach: &RefCell<LastBreach>,
     notify: fn(&str),
 ) -> anyhow::Result<()> {
     let began = Instant::now();
@@ -46,14 +53,14 @@ pub(super) async fn wait(
         if began.elapsed().as_secs() >= limit_secs.into() {
             bail!(
                 "the store did not answer at {address} within {limit_secs} s (ready-secs): {}",
-                cause(address, &fault)?
+                cause(address, &fault, &last_breach.borrow())?
             );
         }
         if began.elapsed() > NOTICE_TIME && !has_notified {
             has_notified = true;
             notify(&format!(
                 "waiting up to {limit_secs} s for {address}: {}",
-                cause(address, &fault)?
+                cause(address, &fault, &last_breach.borrow())?
             ));
         }
         sleep(RETRY_PAUSE).await;
@@ -72,22 +79,28 @@ pub(super) async fn wait(
 async fn obstacle(
     address: &StoreAddress,
     silence_time: Duration,
-    last_breach: &RefCell<Option<String>>,
+    last_breach: &RefCell<LastBreach>,
 ) -> anyhow::Result<Option<String>> {
     let target = target(address)?;
-    Ok(
-        match target
-            .try_contract(Occasion::Start { silence_time }, 0, |_| ())
-            .await
-        {
-            Diagnosis::NoReply(text) => {
-                last_breach.replace(Some(text.clone()));
-                Some(format!("it does not answer as it must.\n{text}"))
-            }
-            Diagnosis::NotTried => target.check().await.err().map(|fault| fault.to_string()),
-            _ => None,
-        },
-    )
+    let occasion = Occasion::Start { silence_time };
+    let (text, is_final) = match target.try_contract(occasion, 0, |_| ()).await {
+        Diagnosis::NoReply(text) => (text, false),
+        Diagnosis::OnlyFirstConnection(text) => (text, true),
+        // A check could meet the store's start, and end it with an optional command.
+        Diagnosis::NoConnection => return Ok(Some("it accepts no connection".to_owned())),
+        Diagnosis::NotTried => return Ok(target.check().await.err().map(|it| it.to_string())),
+        _ => return Ok(None),
+    };
+    let fault = breach_text(&text);
+    if !last_breach.borrow().is_final {
+        let text = Some(text);
+        last_breach.replace(LastBreach { text, is_final });
+    }
+    Ok(Some(fault))
+}
+
+fn breach_text(explanation: &str) -> String {
+    format!("it does not answer as it must.\n{explanation}")
 }
 
 /// # Errors
@@ -104,7 +117,10 @@ fn target(address: &StoreAddress) -> anyhow::Result<Target> {
     Target::new(address, &[], Credentials::default()).map_err(anyhow::Error::msg)
 }
 
-fn cause(address: &StoreAddress, fault: &str) -> anyhow::Result<String> {
+fn cause(address: &StoreAddress, fault: &str, last_breach: &LastBreach) -> anyhow::Result<String> {
+    if let Some(text) = last_breach.text.as_ref().filter(|_| last_breach.is_final) {
+        return Ok(breach_text(text));
+    }
     let listeners = listeners::of(&Descendants::now()?.ids);
     let url = address.to_string();
     let is_meant = |it: &std::net::SocketAddr| {
@@ -132,9 +148,9 @@ mod tests {
 
     use super::*;
 
-    fn answer_slowly(mut stream: TcpStream) -> io::Result<()> {
+    fn answer_after(pause: Duration, mut stream: TcpStream) -> io::Result<()> {
         while stream.read(&mut [0; 1024])? > 0 {
-            thread::sleep(SILENCE_TIME_MIN + Duration::from_millis(200));
+            thread::sleep(pause);
             stream.write_all(b"$-1\r\n")?;
         }
         Ok(())
@@ -147,11 +163,32 @@ mod tests {
         let address = format!("redis://{}", listener.local_addr().unwrap());
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                thread::spawn(|| answer_slowly(stream));
+                thread::spawn(|| {
+                    answer_after(SILENCE_TIME_MIN + Duration::from_millis(200), stream)
+                });
             }
         });
-        let last_breach = RefCell::new(None);
+        let last_breach = RefCell::default();
         let ready = wait(&address.parse().unwrap(), 120, &last_breach, |_| ()).await;
         ready.unwrap();
+    }
+
+    #[tokio::test(flavor = "current_thread")]
+    #[ignore = "full tier"]
+    async fn later_probes_do_not_hide_that_a_store_serves_only_its_first_connection() {
+        for closes_its_port in [false, true] {
+            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            let address = format!("redis://{}", listener.local_addr().unwrap());
+            let _open_port = (!closes_its_port).then(|| listener.try_clone().unwrap());
+            thread::spawn(move || {
+                let (stream, _) = listener.accept()?;
+                drop(listener);
+                answer_after(Duration::ZERO, stream)
+            });
+            let last_breach = RefCell::default();
+            let ready = wait(&address.parse().unwrap(), 2, &last_breach, |_| ()).await;
+            let text = ready.unwrap_err().to_string();
+            assert!(text.contains("accepts only one connection"), "{text}");
+        }
     }
 }

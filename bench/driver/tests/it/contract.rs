@@ -1,10 +1,11 @@
 //! The trials of a store's contract: each breach gets its cause, and the flags in the message give a figure.
 
 use std::collections::HashSet;
+use std::io::{BufRead, BufReader};
 use std::sync::atomic::Ordering;
 
-use crate::harness::client;
 use crate::harness::unfinished_store::{Flaw, UnfinishedStore};
+use crate::harness::{client, program};
 
 pub const QUICK: &str =
     "--records 200 --operations 300 --workload A --threads 1 --tasks 4 --batch-size 16";
@@ -126,22 +127,43 @@ fn a_breach_without_a_cure_says_so() {
 
 #[test]
 fn a_silent_store_gets_its_likely_cause_while_the_client_waits() {
-    use std::io::{BufRead, BufReader};
     for (flaw, flags, cure) in [
         (Flaw::OneConnection, STARTED, "--connections 1"),
         (Flaw::OneConnection, "--connections 2", "--connections 1"),
         (Flaw::OneCommandPerRead, "", "--target-options serial"),
     ] {
-        let store = UnfinishedStore::start(&[flaw]);
-        let mut program =
-            crate::harness::program(&format!("--target {} {QUICK} {flags}", store.url));
-        let mut running = program.spawn().unwrap();
-        let mut lines = BufReader::new(running.stdout.take().unwrap()).lines();
-        let is_told = lines.any(|line| line.unwrap() == format!("{CURE}{cure}"));
-        running.kill().unwrap();
-        running.wait().unwrap();
-        assert!(is_told, "{flaw:?}");
+        prints_cure(flaw, &format!("{QUICK} {flags}"), cure);
     }
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_stall_in_the_trial_of_the_load_gets_its_cause_before_the_run_fails() {
+    let flags = "--no-load --workload C --threads 1";
+    prints_cure(Flaw::OneCommandPerRead, flags, "--target-options serial");
+}
+
+/// Ends the client as soon as it has named the cure.
+fn prints_cure(flaw: Flaw, flags: &str, cure: &str) {
+    let store = UnfinishedStore::start(&[flaw]);
+    let mut program = program(&format!("--target {} {flags}", store.url));
+    let mut running = program.spawn().unwrap();
+    let lines = BufReader::new(running.stdout.take().unwrap()).lines();
+    // A client whose connections have failed prints a diagnosis too, after a line of progress for each 2 s.
+    let mut early_lines = lines.map(Result::unwrap).take(30);
+    let is_told = early_lines.any(|line| line == format!("{CURE}{cure}"));
+    running.kill().unwrap();
+    running.wait().unwrap();
+    assert!(is_told, "{flaw:?}");
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_store_that_answers_the_workers_during_a_diagnosis_is_not_accused_of_silence() {
+    let store = UnfinishedStore::start(&[Flaw::PausesOnceAt("17"), Flaw::PausesOnceAt("-3")]);
+    let (code, text) = measure(&store, QUICK);
+    assert_eq!(code, 0, "{text}");
+    assert!(!text.contains("likely cause"), "{text}");
 }
 
 #[test]
@@ -172,7 +194,7 @@ fn a_reversed_pipeline_makes_the_run_invalid_on_a_started_and_on_a_running_store
 #[test]
 #[ignore = "full tier"]
 fn a_pause_before_the_run_does_not_hide_a_reversed_pipeline() {
-    let store = UnfinishedStore::start(&[Flaw::PausesOnceAt("2"), Flaw::ReversedPipeline]);
+    let store = UnfinishedStore::start(&[Flaw::PausesOnceAt("-2"), Flaw::ReversedPipeline]);
     let (code, text) = measure(&store, &format!("{QUICK} --workload C"));
     assert_eq!(code, 1, "{text}");
     assert_has(&text, &["will probably fail", "in their order"]);
@@ -211,6 +233,26 @@ fn only_a_run_that_overwrites_needs_that_rule() {
         assert_eq!(code, i32::from(is_refused), "{text}");
         assert_eq!(text.contains("replace the value"), is_refused, "{text}");
     }
+}
+
+#[test]
+fn the_trial_of_the_load_overwrites_in_place_of_inserts_and_so_needs_that_rule() {
+    let store = UnfinishedStore::start(&[Flaw::OwnReplyToOverwrite]);
+    let (_, text) = measure(&store, &format!("{STARTED} --records 200 --workload D"));
+    assert_has(&text, &["cannot be measured", "replace the value"]);
+}
+
+#[test]
+fn a_run_without_overwrites_needs_serial_if_the_trial_of_the_order_ends_the_store() {
+    let flags = format!("{QUICK} {STARTED} --workload C");
+    let (_, text) = measure(&UnfinishedStore::start(&[Flaw::DiesAtOverwrite]), &flags);
+    let cure = "--target-options serial";
+    assert_has(&text, &["replace the value", &format!("{CURE}{cure}\n")]);
+    let (code, text) = measure(
+        &UnfinishedStore::start(&[Flaw::DiesAtOverwrite]),
+        &format!("{flags} {cure}"),
+    );
+    assert_eq!(code, 0, "{text}");
 }
 
 #[test]

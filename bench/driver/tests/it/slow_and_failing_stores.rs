@@ -126,14 +126,8 @@ fn two_clients_reduce_the_default_load_alike_and_send_few_operations_after_the_w
 }
 
 #[test]
-fn a_fast_store_keeps_the_default_load_unless_its_values_are_long() {
+fn the_default_batches_are_bounded_in_bytes() {
     let store = UnfinishedStore::start(&[]);
-    let (code, text) = measure(&store, "--records 10 --operations 10 --threads 1");
-    assert_eq!(code, 0, "{text}");
-    assert!(
-        text.contains("with batches of 2,048\n") && !text.contains("reduced"),
-        "{text}"
-    );
     for (value_bytes, batch_size) in [(4096, 2048), (10_000, 512), (1_000_000, 8)] {
         let (_, settings) = measure(
             &store,
@@ -159,7 +153,10 @@ fn one_pause_of_a_fast_store_does_not_reduce_the_default_load() {
         &format!("{STARTED} --records 1 --operations 10 --threads 1"),
     );
     assert_eq!(code, 0, "{text}");
-    assert!(!text.contains("reduced"), "{text}");
+    assert!(
+        text.contains("with batches of 2,048\n") && !text.contains("reduced"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -172,6 +169,30 @@ fn the_trial_of_the_load_sends_no_put_in_place_of_a_delete() {
     assert!(
         log.iter()
             .all(|(name, key)| name != "SET" || key.starts_with("batchkv-"))
+    );
+}
+
+#[test]
+fn the_trial_of_a_cache_sends_puts_and_fills_only_one_record() {
+    let store = UnfinishedStore::start(&[]);
+    let flags =
+        format!("{STARTED} --cache --workload C --operations 10 --warmup-secs 0 --threads 1");
+    let (code, text) = measure(&store, &flags);
+    assert_eq!(code, 0, "{text}");
+    let log = store.take_log();
+    assert!(
+        log.iter()
+            .filter(|(name, key)| name == "SET" && key == "0")
+            .count()
+            > 20
+    );
+    let records = store.records.lock().unwrap();
+    assert!(
+        records
+            .keys()
+            .filter(|key| !key.starts_with(b"batchkv-"))
+            .count()
+            <= 21
     );
 }
 

@@ -18,13 +18,13 @@ use crate::store::{Fault, PROBE_ATTEMPTS, PROBE_PAUSE, Reply, StoreProtocol, Sto
 
 /// The pause between the two pieces of a command, in which the server reads the first.
 const PIECE_PAUSE: Duration = Duration::from_millis(30);
-/// The pause before a get is repeated that has found no value, or an old one. The store may apply a write after its reply.
+/// The pause before the client repeats a get that found no value, or an old one. The store may apply a write after its reply.
 const APPLY_PAUSE: Duration = Duration::from_millis(100);
 /// The time to connect, and to delete a trial's key.
 const DELETE_TIME: Duration = Duration::from_millis(500);
 
 pub(super) enum TrialResult {
-    Kept,
+    Passed,
     /// The store cannot be reached, or its state forbids the trial.
     NotTried,
     Breach(Box<Breach>),
@@ -34,7 +34,7 @@ impl TrialResult {
     /// Whether the store has answered each command, correctly or not.
     pub(super) fn has_all_replies(&self) -> bool {
         match self {
-            Self::Kept => true,
+            Self::Passed => true,
             Self::NotTried => false,
             Self::Breach(breach) => breach.symptom == Symptom::WrongAnswer,
         }
@@ -57,8 +57,9 @@ pub(super) struct Attempt<P> {
     last_set: Option<Vec<u8>>,
     /// Present once the current exchange has begun.
     transfer: Option<Transfer>,
-    /// How often the current exchange was repeated, and the bytes that had come for its first sending.
+    /// How often the current exchange was repeated.
     repeats: u32,
+    /// The reply to its first sending, if it was repeated.
     first_came: Option<Vec<u8>>,
 }
 
@@ -68,7 +69,7 @@ struct Transfer {
     /// The bytes of each command.
     commands: Vec<Vec<u8>>,
     unsent: Vec<u8>,
-    /// The bytes at the end of `unsent` that wait for the pause.
+    /// The number of bytes at the end of `unsent` that are sent after [`PIECE_PAUSE`].
     late_bytes: usize,
     came: Vec<u8>,
     /// For each answered command: the end of its reply in `came`.
@@ -99,6 +100,15 @@ impl<P: StoreProtocol> Attempt<P> {
     /// The rule of the exchange at which the attempt has stopped.
     pub(super) fn rule(&self) -> Option<Rule> {
         self.exchanges.front().map(|exchange| exchange.rule)
+    }
+
+    pub(super) fn exchanges_left(&self) -> usize {
+        self.exchanges.len()
+    }
+
+    /// For an attempt that has stopped: whether its last exchange got a connection.
+    pub(super) fn has_connected(&self) -> bool {
+        self.transfer.is_some()
     }
 
     pub(super) fn is_refused_by_state(&self) -> bool {
@@ -159,7 +169,7 @@ impl<P: StoreProtocol> Attempt<P> {
             })
             .await;
         }
-        TrialResult::Kept
+        TrialResult::Passed
     }
 
     /// Ends the attempt, and removes its record. A store without deletes keeps it.
@@ -275,7 +285,8 @@ impl<P: StoreProtocol> Attempt<P> {
             earlier_set: self.last_set.clone().filter(|_| is_lone_get),
             sent: transfer.commands[shown.clone()].to_vec(),
             late_bytes: exchange.late_bytes,
-            place: (shown.start, exchange.commands.len()),
+            first_shown: shown.start,
+            commands: exchange.commands.len(),
             due: exchange.commands[shown].iter().flat_map(due).collect(),
             came: self
                 .first_came
@@ -389,7 +400,7 @@ impl Exchange {
     fn repeats_max(&self, symptom: Symptom) -> u32 {
         match (symptom, self.rule) {
             (Symptom::Error, _) => PROBE_ATTEMPTS - 1,
-            (_, Rule::Order | Rule::Overwrite) => 0,
+            (_, Rule::Order | Rule::Overwrite { .. }) => 0,
             _ => 1,
         }
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::rules::{Cure, Rule};
 use crate::access::StoreAccess;
-use crate::run_settings::RunSettings;
 
 /// A longer pipeline shows only the command that has failed.
 const SHOWN_COMMANDS_MAX: usize = 3;
@@ -40,8 +39,10 @@ pub(super) struct Breach {
     pub(super) sent: Vec<Vec<u8>>,
     /// The number of bytes at the end that followed after a pause.
     pub(super) late_bytes: usize,
-    /// The index of the first shown command, and the number of commands that were sent together.
-    pub(super) place: (usize, usize),
+    /// The number of commands that were sent together.
+    pub(super) commands: usize,
+    /// The index of the first shown command among them.
+    pub(super) first_shown: usize,
     pub(super) due: Vec<u8>,
     pub(super) came: Vec<u8>,
 }
@@ -55,11 +56,18 @@ impl Breach {
         failed..failed + 1
     }
 
-    /// Whether the breach is a reason not to start this run.
-    pub(super) fn prevents(&self, run: &RunSettings) -> bool {
-        // A run goes on after stale values and errors, and its own checks say more about them.
-        let is_left_to_run = matches!(self.symptom, Symptom::WrongAnswer | Symptom::Error);
-        self.rule != Rule::Overwrite || (run.overwrites && !is_left_to_run)
+    /// Whether the breach is a reason not to start the run.
+    pub(super) fn prevents_run(&self) -> bool {
+        let Rule::Overwrite { is_needed } = self.rule else {
+            return true;
+        };
+        match self.symptom {
+            // A run goes on after stale values and errors, and its own checks say more about them.
+            Symptom::WrongAnswer | Symptom::Error => false,
+            Symptom::Malformed => is_needed,
+            // The trial may have ended the server, or still blocks it.
+            Symptom::NoConnection | Symptom::Silence(_) | Symptom::HangUp => true,
+        }
     }
 
     pub(super) fn is_silence(&self) -> bool {
@@ -110,7 +118,6 @@ impl Breach {
     }
 
     fn sent_lines(&self) -> Vec<(&'static str, String)> {
-        let (first, commands) = self.place;
         if self.late_bytes > 0 {
             let whole = self.sent.concat();
             let (early, late) = whole.split_at(whole.len() - self.late_bytes);
@@ -118,8 +125,9 @@ impl Breach {
         }
         let labels = ["sent"].into_iter().chain(["with"].into_iter().cycle());
         let mut lines: Vec<_> = labels.zip(self.sent.iter().map(|it| shown(it))).collect();
-        if commands > self.sent.len() {
-            lines[0].1 += &format!(", as command {} of {commands} in one write", first + 1);
+        if self.commands > self.sent.len() {
+            let number = self.first_shown + 1;
+            lines[0].1 += &format!(", as command {number} of {} in one write", self.commands);
         }
         if self.rule == Rule::SecondConnection {
             lines[0].1 += ", on the second connection";
@@ -135,7 +143,7 @@ impl Breach {
             Symptom::Error | Symptom::Malformed | Symptom::WrongAnswer => String::new(),
         };
         // The replies to the later commands of a long pipeline are not shown.
-        let is_partly_shown = self.place.1 > self.sent.len();
+        let is_partly_shown = self.commands > self.sent.len();
         let came_bytes = if is_partly_shown {
             self.due.len()
         } else {

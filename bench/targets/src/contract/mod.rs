@@ -53,9 +53,11 @@ pub enum Occasion {
 #[non_exhaustive]
 pub enum Diagnosis {
     /// No trial has found a breach.
-    Kept,
-    /// The store has no contract, cannot be reached, or refuses commands because of its state.
+    Passed,
+    /// The store has no contract, or refuses commands because of its state.
     NotTried,
+    /// The first trial got no connection.
+    NoConnection,
     /// The only breach is the order in a pipeline. So a run can go on, but its figures are wrong.
     WrongOrder {
         /// The whole explanation.
@@ -67,6 +69,8 @@ pub enum Diagnosis {
     WrongReply(String),
     /// Each breach is a silence, a lost connection or an error. A store that is still starting may do that.
     NoReply(String),
+    /// As [`NoReply`](Self::NoReply), after the store has answered on its first connection. Later trials cannot show that.
+    OnlyFirstConnection(String),
 }
 
 /// See [`Target::try_contract`](crate::Target::try_contract).
@@ -94,8 +98,9 @@ pub(crate) async fn diagnose<P: StoreProtocol>(
     };
     let mut trials = trials::of(occasion, access.run(), &access.options);
     loop {
-        let Some(left) = examination.try_all(trials).await else {
-            return Diagnosis::NotTried;
+        let left = match examination.try_all(trials).await {
+            Ok(left) => left,
+            Err(untried) => return untried,
         };
         let is_only_silent = examination
             .breaches()
@@ -136,8 +141,8 @@ impl<P: StoreProtocol> Examination<'_, P> {
         self.suspects.iter().map(|(_, breach)| breach)
     }
 
-    /// Returns the trials that an earlier breach has made pointless; `None` if the store allows no trial.
-    async fn try_all(&mut self, trials: Vec<Trial>) -> Option<Vec<Trial>> {
+    /// Returns the trials that an earlier breach has made pointless, or the reason why the store allows no trial.
+    async fn try_all(&mut self, trials: Vec<Trial>) -> Result<Vec<Trial>, Diagnosis> {
         let mut left = Vec::new();
         let mut is_stuck = false;
         for trial in trials {
@@ -148,15 +153,18 @@ impl<P: StoreProtocol> Examination<'_, P> {
             let is_first = self.attempts == 0;
             let (attempt, result) = self.try_one(trial.clone()).await;
             let breach = match result {
-                TrialResult::NotTried if is_first => return None,
-                TrialResult::NotTried | TrialResult::Kept => continue,
-                TrialResult::Breach(breach) if !breach.prevents(self.access.run()) => continue,
+                TrialResult::NotTried if is_first && !attempt.has_connected() => {
+                    return Err(Diagnosis::NoConnection);
+                }
+                TrialResult::NotTried if is_first => return Err(Diagnosis::NotTried),
+                TrialResult::NotTried | TrialResult::Passed => continue,
+                TrialResult::Breach(breach) if !breach.prevents_run() => continue,
                 TrialResult::Breach(breach) => *breach,
             };
             // The run's own failure says that a store has stopped answering.
             if breach.rule == Rule::MissingKey && breach.is_silence() && self.access.has_answered()
             {
-                return None;
+                return Err(Diagnosis::NotTried);
             }
             is_stuck = breach.rule.is_basic();
             if breach.rule == Rule::NextConnection && !self.suspects.is_empty() {
@@ -166,13 +174,13 @@ impl<P: StoreProtocol> Examination<'_, P> {
                 self.suspects.push((attempt, breach));
             }
         }
-        Some(left)
+        Ok(left)
     }
 
     async fn try_one(&mut self, trial: Trial) -> (Attempt<P>, TrialResult) {
         let (attempt, result) = self.attempt_despite_hang_ups(&trial).await;
         let needs_opening = match &result {
-            TrialResult::Kept => false,
+            TrialResult::Passed => false,
             TrialResult::NotTried => attempt.is_refused_by_state(),
             TrialResult::Breach(breach) => {
                 breach.rule.is_basic() && breach.symptom == Symptom::Error
@@ -201,21 +209,23 @@ impl<P: StoreProtocol> Examination<'_, P> {
 
     /// A run survives a store that closes a connection now and then. So a hang-up counts only if no attempt gets its replies.
     async fn attempt_despite_hang_ups(&mut self, trial: &Trial) -> (Attempt<P>, TrialResult) {
-        let first = self.attempt(trial.clone()).await;
-        if !first.1.is_hang_up() {
-            return first;
+        let (mut furthest, mut furthest_result) = self.attempt(trial.clone()).await;
+        if !furthest_result.is_hang_up() {
+            return (furthest, furthest_result);
         }
         for _ in 0..HANG_UP_REPEATS_MAX {
-            let again = self.attempt(trial.clone()).await;
-            if again.1.has_all_replies() {
-                return again;
+            let (attempt, result) = self.attempt(trial.clone()).await;
+            // A hang-up was chance if a later attempt gets further. If it has ended the server, none does.
+            let is_further = attempt.exchanges_left() < furthest.exchanges_left();
+            let is_hang_up = result.is_hang_up();
+            if is_further || result.has_all_replies() {
+                (furthest, furthest_result) = (attempt, result);
             }
-            if !again.1.is_hang_up() {
+            if !is_hang_up {
                 break;
             }
         }
-        // If the trial has ended the server, only its first attempt shows the cause.
-        first
+        (furthest, furthest_result)
     }
 
     async fn attempt(&mut self, trial: Trial) -> (Attempt<P>, TrialResult) {
@@ -237,7 +247,7 @@ impl<P: StoreProtocol> Examination<'_, P> {
         for (mut attempt, mut breach) in mem::take(&mut self.suspects) {
             if breach.is_silence() && was_slow {
                 breach = match attempt.advance(self.access, SILENCE_TIME).await {
-                    TrialResult::Breach(later) if later.prevents(self.access.run()) => *later,
+                    TrialResult::Breach(later) if later.prevents_run() => *later,
                     _ => continue,
                 };
                 was_slow = breach.is_of_order();
@@ -253,12 +263,15 @@ impl<P: StoreProtocol> Examination<'_, P> {
         let is_wrong_reply =
             |it: &Breach| matches!(it.symptom, Symptom::Malformed | Symptom::WrongAnswer);
         match &self.suspects[..] {
-            [] => Diagnosis::Kept,
+            [] => Diagnosis::Passed,
             [(_, only)] if only.is_of_order() => Diagnosis::WrongOrder {
                 text,
                 finding: only.order_finding(),
             },
             _ if self.breaches().any(is_wrong_reply) => Diagnosis::WrongReply(text),
+            [(_, only)] if only.rule == Rule::NextConnection => {
+                Diagnosis::OnlyFirstConnection(text)
+            }
             _ => Diagnosis::NoReply(text),
         }
     }

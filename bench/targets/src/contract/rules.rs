@@ -11,7 +11,10 @@ pub(super) enum Rule {
     NextConnection,
     Set,
     Get,
-    Overwrite,
+    Overwrite {
+        /// Whether the run overwrites values. If not, only the trial of the order does.
+        is_needed: bool,
+    },
     Pipeline,
     Pieces,
     Remainder,
@@ -50,10 +53,13 @@ impl Rule {
             | Self::NextConnection
             | Self::Set
             | Self::Get
-            | Self::Overwrite => None,
-            Self::Pipeline | Self::Pieces | Self::Remainder | Self::LongPipeline | Self::Order => {
-                Some(Cure::Option(SERIAL))
-            }
+            | Self::Overwrite { is_needed: true } => None,
+            Self::Overwrite { is_needed: false }
+            | Self::Pipeline
+            | Self::Pieces
+            | Self::Remainder
+            | Self::LongPipeline
+            | Self::Order => Some(Cure::Option(SERIAL)),
             Self::LongValue { passed_bytes, .. } => Some(Cure::ValueBytes(passed_bytes)),
             Self::LineEnd | Self::ZeroByte | Self::InvalidText | Self::AnyByte => {
                 Some(Cure::Option(TEXT))
@@ -79,7 +85,7 @@ impl Rule {
             Self::NextConnection => "serve a new connection after another one has closed",
             Self::Set => "acknowledge a write",
             Self::Get => "return the value that it has acknowledged",
-            Self::Overwrite => "replace the value of a key",
+            Self::Overwrite { .. } => "replace the value of a key",
             Self::Pipeline => "answer commands that arrive together",
             Self::Pieces => "wait for the rest of a command that arrives in two pieces",
             Self::Remainder => {
@@ -146,8 +152,8 @@ impl Rule {
             (Self::Get, false) => {
                 "a write does not release its lock, or the server does not flush a value"
             }
-            (Self::Overwrite, _) => {
-                "the server has another reply for a key that exists, or then keeps a lock"
+            (Self::Overwrite { .. }, _) => {
+                "the server has another reply for a key that exists, or then fails, or keeps a lock"
             }
             (Self::Pipeline, _) => {
                 "the server takes each read from its socket for one command, or makes a new buffered reader for each command"

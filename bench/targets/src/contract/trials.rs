@@ -6,7 +6,7 @@ use crate::options::Options;
 use crate::run_settings::RunSettings;
 
 /// The lengths that are tried below that of the run, so that a breach can name a length that works.
-const VALUE_BYTES_STEPS: [usize; 5] = [32, 128, 900, 4000, 60_000];
+const TRIED_VALUE_BYTES: [usize; 5] = [32, 128, 900, 4000, 60_000];
 /// With values of 128 bytes, so many pairs of a set and a get exceed the common read buffer of 4 KiB.
 const LONG_PIPELINE_PAIRS: usize = 24;
 const LONG_PIPELINE_VALUE_BYTES_MAX: usize = 128;
@@ -107,7 +107,7 @@ pub(super) fn of(occasion: Occasion, run: &RunSettings, options: &Options) -> Ve
     if has_order {
         trials.push(order(run));
     } else if run.overwrites {
-        trials.push(Rule::Overwrite.trial(overwrite()));
+        trials.push(Rule::Overwrite { is_needed: true }.trial(overwrite(run)));
     }
     if has_second_connection {
         trials.push(second_connection(writes));
@@ -124,7 +124,7 @@ fn missing_key(then: Vec<Exchange>) -> Trial {
 }
 
 fn long_values(bytes_max: usize) -> Vec<Trial> {
-    let shorter = VALUE_BYTES_STEPS
+    let shorter = TRIED_VALUE_BYTES
         .into_iter()
         .filter(|bytes| *bytes < bytes_max);
     let mut passed_bytes = None;
@@ -149,7 +149,7 @@ fn binary_values(bytes_max: usize) -> Vec<Trial> {
         (Rule::AnyByte, b"$1 *2 Ab "),
     ];
     // A longer value than the run's could fail for its length alone.
-    let parts = all_bytes.chunks(bytes_max.max(VALUE_BYTES_STEPS[0]));
+    let parts = all_bytes.chunks(bytes_max.max(TRIED_VALUE_BYTES[0]));
     let values = short
         .into_iter()
         .chain(parts.map(|part| (Rule::AnyByte, part)));
@@ -187,16 +187,21 @@ fn remainder() -> Trial {
     }])
 }
 
-fn overwrite() -> Vec<Exchange> {
-    let values: [&[u8]; 2] = [b"first", b"second"];
-    values
-        .map(|value| Rule::Overwrite.set_then_get(value))
-        .concat()
+fn overwrite(run: &RunSettings) -> Vec<Exchange> {
+    let rule = Rule::Overwrite {
+        is_needed: run.overwrites,
+    };
+    let mut exchanges = vec![
+        Rule::Set.exchange([set(b"first")]),
+        rule.exchange([get(b"first")]),
+    ];
+    exchanges.extend(rule.set_then_get(b"second"));
+    exchanges
 }
 
 /// The order shows only in a store that can overwrite a value, so that is tried first.
 fn order(run: &RunSettings) -> Trial {
-    let mut exchanges = overwrite();
+    let mut exchanges = overwrite(run);
     exchanges.push(Rule::Order.exchange([set(b"a"), set(b"b"), get(b"b")]));
     let bytes = run.value_bytes_max.clamp(1, LONG_PIPELINE_VALUE_BYTES_MAX);
     let values = (0..LONG_PIPELINE_PAIRS).map(|pair| letters(pair, bytes));

@@ -1,6 +1,6 @@
 //! A store with Redis' protocol, and the faults of servers that learners write.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,6 +37,8 @@ pub enum Flaw {
     RepliesTwice,
     /// Replies `:0` to a set of a key that has a value.
     OwnReplyToOverwrite,
+    /// Stops serving all connections at a set of a key that has a value.
+    DiesAtOverwrite,
     /// Answers one in so many commands with an error, and does not execute it.
     FailsOneIn(u64),
     /// Answers each set of this key with an error.
@@ -45,7 +47,7 @@ pub enum Flaw {
     HangsUpOneIn(u64),
     /// The same for the command with this number alone.
     HangsUpAt(u64),
-    /// Pauses for 2.3 s at the first get of this key, or of the key of the trial with this number.
+    /// Pauses for 3 s at the first get of this key. With a leading `-` it is the end of a trial's key.
     PausesOnceAt(&'static str),
     /// Closes a connection that has been idle for 50 ms.
     ClosesIdle,
@@ -66,7 +68,7 @@ pub struct UnfinishedStore {
     pub pipeline_max: AtomicU64,
     commands: AtomicU64,
     is_dead: AtomicBool,
-    has_paused: AtomicBool,
+    paused_at: Mutex<HashSet<&'static str>>,
 }
 
 impl UnfinishedStore {
@@ -187,10 +189,10 @@ impl UnfinishedStore {
                 }
                 Flaw::PausesOnceAt(end)
                     if words[0] == b"GET"
-                        && text(words[1]).rsplit('-').next() == Some(end)
-                        && !self.has_paused.swap(true, Ordering::Relaxed) =>
+                        && is_meant(end, &text(words[1]))
+                        && self.paused_at.lock().unwrap().insert(end) =>
                 {
-                    thread::sleep(Duration::from_millis(2300));
+                    thread::sleep(Duration::from_secs(3));
                 }
                 Flaw::Slow(millis) => thread::sleep(Duration::from_millis(millis)),
                 Flaw::ReadsLines => value.truncate(
@@ -212,12 +214,20 @@ impl UnfinishedStore {
             (b"GET", None) => b"$-1\r\n".to_vec(),
             (b"DEL", _) => format!(":{}\r\n", records.remove(words[1]).iter().len()).into_bytes(),
             (_, Some(_)) if self.has(Flaw::OwnReplyToOverwrite) => b":0\r\n".to_vec(),
+            (_, Some(_)) if self.has(Flaw::DiesAtOverwrite) => {
+                self.is_dead.store(true, Ordering::Relaxed);
+                return Err(io::ErrorKind::ConnectionReset.into());
+            }
             _ => {
                 records.insert(words[1].to_vec(), value);
                 b"+OK\r\n".to_vec()
             }
         })
     }
+}
+
+fn is_meant(name: &str, key: &str) -> bool {
+    key == name || (name.starts_with('-') && key.ends_with(name))
 }
 
 /// Removes the first command from `input`, if it is complete.

@@ -127,7 +127,7 @@ impl ExpectedReplies {
     }
 }
 
-/// The first line of a reply that does not fit a plain command.
+/// The fault for an unexpected reply to a get or a set. It quotes the reply's first line.
 #[cold]
 fn unexpected(command: &str, due: &str, head: &[u8]) -> Fault {
     let came = head[..head.len().min(SHOWN_BYTES_MAX)].escape_ascii();
