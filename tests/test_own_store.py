@@ -155,12 +155,13 @@ def test_a_server_that_does_not_answer_is_explained(script: str, ready_secs: int
 
 
 def test_a_broken_rule_is_shown_and_its_option_in_the_description_gets_a_figure(real: Launcher, tmp_path: Path) -> None:
-    decoding = 'store.records[key] = []byte(strings.ToValidUTF8(string(value), "?"))'
+    decoding = 'store.records[key] = []byte(strings.ToValidUTF8(string(value), "?")); println("decoded")'
     path = Path(example(tmp_path, {"store.records[key] = value": decoding}))
     done = real.run("--store", str(path), *SMALL)
     assert done.returncode == 1 and real.processes() == []
     for words in ("must keep a value that is not UTF-8", r"came   $3\r\na?b\r\n", "run with: --target-options text"):
         assert words in done.stdout + done.stderr
+    assert "\n    decoded" in done.stderr, "the end of the server's log is missing"
     path.write_text(path.read_text() + 'options = ["text"]\n')
     assert summary_of(real, "--store", str(path), *SMALL)["verified"] > 0
 

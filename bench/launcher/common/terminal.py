@@ -19,7 +19,11 @@ NAME = installation.RUN_NAME
 # Back to the start of the line, which is deleted.
 CLEAR = "\r\x1b[K"
 
+# Begins the client's advice on a run that will take long.
+HINT = "hint: "
+
 _log: Path | None = None
+_hint_stream: TextIO | None = None
 # The line that stays below all others on a terminal. The lock guards it, and keeps other lines out of it.
 _status = ""
 _writing = threading.RLock()
@@ -67,6 +71,17 @@ def copied_to(log: Path | None) -> Iterator[None]:
         _log = outer
 
 
+@contextmanager
+def hints_copied_to(stream: TextIO) -> Iterator[None]:
+    """Also writes the hints that the block prints to a stream, for a block whose output goes to a file."""
+    global _hint_stream
+    _hint_stream = stream
+    try:
+        yield
+    finally:
+        _hint_stream = None
+
+
 def run_shown(command: list[str], stream: TextIO, **options: Any) -> int:  # noqa: ANN401 (those of Popen)
     """Runs a program whose output is for people, and returns its exit code.
 
@@ -92,6 +107,8 @@ def _print(text: str, stream: TextIO) -> None:
         set_status("")
         _write(f"{text}\n", stream)
         set_status(status)
+        if _hint_stream and text.startswith(HINT):
+            _write(f"{CLEAR if _hint_stream.isatty() else ''}{text}\n", _hint_stream)
     if _log is None:
         return
     try:

@@ -99,9 +99,11 @@ def _directory_cure(store: StoreDescription) -> str:
 
 
 def advice(store: StoreDescription, programs: Path, failure: str) -> Iterator[str]:
-    """Causes in the store's files that may explain this failure of a server."""
+    """Causes in the store's files or code that may explain this failure of a server."""
     if "no space left on device" in failure.lower():
         yield f"the store's directory is full. {_directory_cure(store)}"
+    if "fatal error: concurrent map" in failure:
+        yield "the connections share a Go map, so it needs a lock. To get a figure anyway, run with --connections 1"
     if store.directory and _MISSING_FILE.search(failure):
         copied = f"only {', '.join(store.files)}" if store.files else "no file"
         yield (

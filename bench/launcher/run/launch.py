@@ -40,7 +40,7 @@ from bench.launcher.run import preparation
 from bench.launcher.run.plan import make_plan, server_ports
 from bench.launcher.run.session import Session
 from bench.launcher.supervision.program import Plan
-from bench.launcher.supervision.supervisor import CONTRACT, NodeFailed, Supervisor
+from bench.launcher.supervision.supervisor import CONTRACT, TAIL_LINES, NodeFailed, Supervisor
 
 
 @dataclass
@@ -151,6 +151,8 @@ def measure_and_conclude(deployment: Deployment, checks: list[NodeCheck], progra
         if of_servers := [str(failure) for failure in failures_of(record, "server")]:
             for line in deployment.advice(programs.directory, "\n".join(of_servers)):
                 warn(line)
+        elif any(failure.kind == CONTRACT for failure in failures_of(record, "client")):
+            show_end_of_log(run_dir / f"kvsserver-{record.nodes[0].name}.log")
     finally:
         clean_up(shells, scratch, progress)
     code = max((failure.exit_code for failure in record.failures), default=0)
@@ -162,6 +164,12 @@ def measure_and_conclude(deployment: Deployment, checks: list[NodeCheck], progra
     if progress.interrupt:
         raise progress.interrupt
     return code
+
+
+def show_end_of_log(log: Path) -> None:
+    """A server that has broken a rule and still runs may have printed the cause, such as an exception."""
+    if log.is_file() and (lines := log.read_text(encoding="utf-8", errors="replace").splitlines()):
+        warn("\n    ".join([f"the last lines of {log}:", *lines[-TAIL_LINES:]]))
 
 
 def failures_of(record: Record, role: str) -> list[NodeFailed]:

@@ -43,8 +43,8 @@ LOGIN_POLL_SECS = 0.01
 READY = "ready "
 SUSPENDED = f"{scripts.SUSPENDED}\n".encode()
 STORE_READY = f"{scripts.STORE_READY}\n".encode()
-# Go, Rust and Java print the cause of a crash first, and then long stack traces.
-CRASH = re.compile(r"panic: |fatal error: |thread .* panicked|Exception in thread")
+# Go, Rust, Java and Node print the cause of a crash first, and then long stack traces.
+CRASH = re.compile(r"panic: |fatal error: |thread .* panicked|Exception in thread|Error: Cannot find module")
 
 
 @dataclass(frozen=True)

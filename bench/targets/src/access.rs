@@ -13,7 +13,7 @@ use crate::endpoint::Endpoint;
 use crate::options::{MINIMAL, Options};
 use crate::relay::{Opener, StoreConnection};
 use crate::run_settings::RunSettings;
-use crate::store::{Fault, Received, StoreProtocol, StoreStream, StreamSettings};
+use crate::store::{Fault, PROBE_ATTEMPTS, Received, StoreProtocol, StoreStream, StreamSettings};
 
 /// Time for a connection to the store and its login. The driver waits for a hello a little longer.
 const OPEN_TIME: Duration = Duration::from_secs(3);
@@ -183,12 +183,32 @@ impl StoreAccess {
         protocol: &P,
         host: &str,
     ) -> Result<StoreStream, Fault> {
-        let opening = async {
-            let mut stream = self.connect(host).await?;
+        let begin = |mut stream| async move {
             protocol.begin_probes(&self.endpoint, &mut stream).await?;
             Ok(stream)
         };
-        self.in_time::<P, _>(host, opening).await
+        self.in_time::<P, _>(host, self.connect_and(host, begin))
+            .await
+    }
+
+    /// Connects, and sends the first commands with `begin`. It repeats both after a hang-up, which may be chance.
+    async fn connect_and<T, Begun: Future<Output = Result<T, Fault>>>(
+        &self,
+        host: &str,
+        begin: impl Fn(StoreStream) -> Begun,
+    ) -> Result<T, Fault> {
+        let mut begun = begin(self.connect(host).await?).await;
+        for _ in 1..PROBE_ATTEMPTS {
+            if !begun.as_ref().is_err_and(|fault| fault.is_hang_up) {
+                break;
+            }
+            // If the commands have ended the server, the hang-up says more than the refused connection.
+            let Ok(stream) = self.connect(host).await else {
+                break;
+            };
+            begun = begin(stream).await;
+        }
+        begun
     }
 
     /// See [`Target::ping`](crate::Target::ping).
@@ -254,14 +274,17 @@ impl StoreAccess {
 }
 
 impl<P: StoreProtocol> Opener<P> for StoreAccess {
-    async fn open_server(&self, mut protocol: P, host: &str) -> Result<StoreConnection<P>, Fault> {
-        let opening = async {
-            let mut stream = self.connect(host).await?;
-            let opened = protocol.open(&self.endpoint, &mut stream).await;
-            opened.map_err(|fault| stream.explain(fault))?;
-            Ok(StoreConnection::new(stream, protocol))
+    async fn open_server(&self, protocol: P, host: &str) -> Result<StoreConnection<P>, Fault> {
+        let begin = |mut stream| {
+            let mut protocol = protocol.clone();
+            async move {
+                let opened = protocol.open(&self.endpoint, &mut stream).await;
+                opened.map_err(|fault| stream.explain(fault))?;
+                Ok(StoreConnection::new(stream, protocol))
+            }
         };
-        self.in_time::<P, _>(host, opening).await
+        self.in_time::<P, _>(host, self.connect_and(host, begin))
+            .await
     }
 }
 

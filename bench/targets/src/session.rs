@@ -21,7 +21,8 @@ const LEAVE_TIME: Duration = Duration::from_secs(2);
 /// If it has held up all answers for this long, it hangs and gets no more time.
 const HANG_TIME: Duration = Duration::from_millis(500);
 /// A relay gives up after this many connections in a row that were lost with operations, and without any answer.
-const FRUITLESS_CONNECTIONS_MAX: u32 = 3;
+/// A store that hangs up at random loses a few in a row, if it does so while the relay still sends a long pipeline.
+const FRUITLESS_CONNECTIONS_MAX: u32 = 20;
 
 /// The state that a target shares with its connections.
 pub(crate) struct TargetState {

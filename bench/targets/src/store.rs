@@ -38,6 +38,8 @@ pub struct Fault {
     text: String,
     /// Whether the store may go on with another server.
     pub(crate) is_loss: bool,
+    /// Whether a connection has ended, even if an error before that may explain it. Another connection may last.
+    pub(crate) is_hang_up: bool,
     is_breach: bool,
     /// Whether the store wants a login that the address lacks, or refuses the given one.
     pub(crate) is_of_login: bool,
@@ -68,6 +70,7 @@ impl Fault {
         Self {
             text: text.into(),
             is_loss: false,
+            is_hang_up: false,
             is_breach: false,
             is_of_login: false,
         }
@@ -77,6 +80,7 @@ impl Fault {
     pub(crate) fn lost(text: impl Into<String>) -> Self {
         Self {
             is_loss: true,
+            is_hang_up: true,
             ..Self::new(text)
         }
     }
@@ -462,10 +466,14 @@ impl StoreStream {
     /// A full store sends an error, and then closes the connection.
     pub(crate) fn explain(&self, fault: Fault) -> Fault {
         match &self.last_error {
-            Some(error) if fault.is_loss => Fault::new(format!(
-                "{} answered {error:?} and closed the connection; if it limits its clients, raise that limit or lower --connections",
-                self.host
-            )),
+            Some(error) if fault.is_loss => Fault {
+                text: format!(
+                    "{} answered {error:?} and closed the connection; if it limits its clients, raise that limit or lower --connections",
+                    self.host
+                ),
+                is_loss: false,
+                ..fault
+            },
             _ => fault,
         }
     }

@@ -3,11 +3,13 @@
 //! A store that the launcher has started gets all trials before the run. A running store gets two gets before the run, all trials
 //! when the run has trouble, and else the trial of the order after the run.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use batchkv_targets::{Diagnosis, Occasion, Target};
+use tokio::time::sleep;
 
 use super::Run;
 use super::progress::Activity;
@@ -17,6 +19,8 @@ use crate::terminal::say;
 const STALL_TIME: Duration = Duration::from_secs(2);
 /// The same in the trial of the load, where a slow store needs up to 4 s for a round.
 const TRIAL_STALL_TIME: Duration = Duration::from_secs(6);
+/// The trials of a fast store end sooner, even with a silent one among them.
+const PROGRESS_PAUSE: Duration = Duration::from_secs(4);
 
 /// The run has not begun, because the store breaks its contract. The text has several lines.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +39,17 @@ impl ContractBreach {
 
 fn warn(text: &str) {
     say(format_args!("warning: {text}"));
+}
+
+async fn show_progress() -> Infallible {
+    let began = Instant::now();
+    loop {
+        sleep(PROGRESS_PAUSE).await;
+        let secs = began.elapsed().as_secs();
+        say(format_args!(
+            "contract {secs:>4} s  the client still tries the rules of the protocol"
+        ));
+    }
 }
 
 impl Run {
@@ -78,6 +93,7 @@ impl Run {
             // A probe may end the store, and with it the launcher ends this client.
             biased;
             diagnosis = target.try_contract(Occasion::BeforeRun, id, warn) => diagnosis,
+            never = show_progress() => match never {},
             () = self.signals.next() => bail!("interrupted before the run began"),
         };
         match self.take_diagnosis(diagnosis) {

@@ -71,6 +71,13 @@ fn a_hang_up_costs_only_the_operations_of_its_connection() {
 }
 
 #[test]
+fn a_hang_up_while_the_client_opens_a_connection_costs_no_operation() {
+    let store = UnfinishedStore::start(&[Flaw::HangsUpAfterError]);
+    let (code, text) = measure(&store, &format!("{QUICK} {STARTED} --connections 4"));
+    assert_eq!(code, 0, "{text}");
+}
+
+#[test]
 #[ignore = "full tier"]
 fn a_record_that_cannot_be_loaded_ends_the_run_with_its_key() {
     let (_, _, text) = invalid_run(Flaw::FailsKey("17"), "");

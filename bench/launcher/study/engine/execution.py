@@ -64,7 +64,12 @@ class Execution:
             if self._launcher:
                 self._exit_code = self._run_elsewhere(self._launcher, output, complaints, on_start)
                 return
-            with _redirected({1: output, 2: complaints}), terminal.copied_to(None):
+            with (
+                open(os.dup(2), "w", encoding="utf-8") as own_errors,
+                terminal.hints_copied_to(own_errors),
+                _redirected({1: output, 2: complaints}),
+                terminal.copied_to(None),
+            ):
                 self._exit_code = command.execute(self._words, self._raised.append)
 
     def _run_elsewhere(self, launcher: Path, output: IO[bytes], complaints: IO[bytes], on_start: ProcessHook) -> int:
@@ -102,7 +107,7 @@ class Execution:
         results.add_to_summary(self._logs / "latest", "programs", self._digests)
         if exceeded_secs is not None:
             output = (self._logs / OUTPUT).read_text(encoding="utf-8", errors="replace")
-            hints = [line for line in output.splitlines() if line.startswith("hint: ")]
+            hints = [line for line in output.splitlines() if line.startswith(terminal.HINT)]
             reason = "; ".join([f"it was ended after its limit of {exceeded_secs:g} s", *hints[-1:]])
             return Outcome.of(None, self._logs, [{"kind": "timeout", "node": None, "role": None, "reason": reason}])
         return Outcome.of(self._exit_code, self._logs, None if self._launcher else list(map(failure_row, self._raised)))

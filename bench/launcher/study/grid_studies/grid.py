@@ -24,7 +24,7 @@ from bench.launcher.programs.digests import digests
 from bench.launcher.study.analysis import default_load
 from bench.launcher.study.analysis.description import Mislabelled
 from bench.launcher.study.analysis.report import complain
-from bench.launcher.study.engine.outcome import COUNTED, VERDICTS, Outcome
+from bench.launcher.study.engine.outcome import COMPLAINTS, COUNTED, VERDICTS, Outcome
 from bench.launcher.study.engine.progress import Progress, duration
 from bench.launcher.study.engine.runner import Request, Runner
 from bench.launcher.study.engine.study import LOG, Stopped, Study
@@ -118,11 +118,12 @@ class Grid(Study):
         requests = other_stores.requests_max(self._definition) if self._sizing_points else 0
         size = presets.LOAD_BATCH_SIZE
         for number, run in enumerate(self._sizing_points if requests else ()):
-            outcome = self._probe(run, f"batches-{number}")
+            name = f"batches-{number}"
+            outcome = self._probe(run, name)
             if not outcome.summary or not outcome.summary.get("ops_per_sec"):
                 raise LaunchError(
-                    f"{_no_result(run, outcome)}\nThe study needs it for its batch size: remove that cause, or give an "
-                    "axis like batch-size=2"
+                    f"{self._no_result(run, name, outcome)}\n"
+                    "The study needs that run for its batch size, unless you give the axis batch-size."
                 )
             size = default_load.fitted_batch_size(outcome.summary, requests, size)
         if size == presets.LOAD_BATCH_SIZE:
@@ -182,11 +183,12 @@ class Grid(Study):
             return self._probed_loads[group]
         summaries = []
         for number, probed in enumerate(other_stores.probed_stores(self._definition, run)):
-            outcome = self._probe(probed, f"{run.order}-{number}")
+            name = f"{run.order}-{number}"
+            outcome = self._probe(probed, name)
             if outcome.summary and outcome.summary.get("ops_per_sec"):
                 summaries.append(outcome.summary)
             else:
-                self._runner.progress.say(_no_result(probed, outcome))
+                self._runner.progress.say(self._no_result(probed, name, outcome))
         self._probed_loads[group] = smallest = min(summaries, key=default_load.batch_size, default=None)
         if smallest and default_load.is_reduced_for_speed(smallest):
             size = default_load.batch_size(smallest)
@@ -201,6 +203,13 @@ class Grid(Study):
         outcome = self._runner.run(self._folder.path, request)
         outcome.require_result()
         return outcome
+
+    def _no_result(self, run: Run, name: str, outcome: Outcome) -> str:
+        """Explains a short run without a figure. The launcher's own messages may show a server's log."""
+        complaints = (self._folder.path / "probes" / name / COMPLAINTS).read_text(encoding="utf-8").strip()
+        causes = [complaints if outcome.exit_code else "", outcome.reason, *(outcome.summary or {}).get("reasons", [])]
+        cause = next(filter(None, causes), "no operation was answered")
+        return f"the short run with {point_texts.describe(run.point)} gave no result, see {outcome.files}:\n{cause}"
 
     def conclude(self) -> int:
         self._print_tables()
@@ -258,9 +267,3 @@ def busy_loop() -> Iterator[None]:
             yield
         finally:
             loop.kill()
-
-
-def _no_result(run: Run, outcome: Outcome) -> str:
-    reasons = [outcome.reason, *(outcome.summary or {}).get("reasons", [])]
-    cause = next(filter(None, reasons), "no operation was answered")
-    return f"the short run with {point_texts.describe(run.point)} gave no result, see {outcome.files}: {cause}"

@@ -120,6 +120,12 @@ def test_a_missing_file_gets_the_advice_to_list_it_in_the_description(output: st
     assert ("got only server from" in advice and "files = " in advice) == is_missing
 
 
+def test_a_go_map_without_a_lock_gets_the_flag_that_avoids_its_crash(tmp_path: Path) -> None:
+    store = store_description.read(written(tmp_path))
+    (advice,) = store_files.advice(store, Path(), "node0 failed:\n    fatal error: concurrent map writes")
+    assert advice.endswith("--connections 1")
+
+
 def test_the_options_of_a_description_join_the_users_and_belong_to_its_build(tmp_path: Path) -> None:
     plain = store_files.digest(store_description.read(written(tmp_path)), Path())
     path = written(tmp_path, options=["multi"])

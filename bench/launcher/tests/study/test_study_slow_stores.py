@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from mock_runs import MockRuns
 
+from bench.launcher.common import terminal
+from bench.launcher.run import command
 from bench.launcher.study.engine.execution import Execution
 from bench.launcher.study.engine.outcome import OUTPUT
 from bench.launcher.study.engine.study import execute
@@ -102,6 +104,19 @@ def test_a_run_that_exceeds_its_limit_shows_the_clients_last_hint(tmp_path: Path
     execution = Execution(None, [], tmp_path, None)
     (tmp_path / OUTPUT).write_text("hint: use --records 10\nhint: use --in-flight 50\ndraining 2 s\n")
     assert execution.outcome(120).reason == "it was ended after its limit of 120 s; hint: use --in-flight 50"
+
+
+def test_only_the_hints_of_a_run_reach_the_terminal_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture
+) -> None:
+    def run(*_: object) -> int:
+        terminal.say("hint: use --in-flight 50")
+        terminal.say("draining 2 s")
+        return 0
+
+    monkeypatch.setattr(command, "execute", run)
+    Execution(None, [], tmp_path, None).execute(lambda _: None)
+    assert capfd.readouterr().err == "hint: use --in-flight 50\n"
 
 
 @pytest.mark.parametrize(("is_slow", "in_flight"), [(True, 32), (False, 16384)])

@@ -13,6 +13,8 @@ use crate::verdict::LINK_FULL;
 pub(super) const CPU_FULL: f64 = 0.85;
 /// A machine is not its program's own if others use a larger part of its cores, like a store that does not report its machine.
 const OTHERS_MAX: f64 = 0.2;
+/// A program that uses fewer cores waits for something else than a CPU.
+const IDLE_CORES_MAX: f64 = 0.1;
 /// Threads that take turns under a lock use one core, and a little more while some of them are in system calls.
 const LOCKED_CORES_MAX: f64 = 1.3;
 /// A thread that is busier does most of the work alone.
@@ -134,7 +136,17 @@ impl ResourceUse<'_> {
         (used > LINK_FULL).then(|| Bottleneck::new(Resource::Link, text))
     }
 
+    /// Whether the servers are observed, and all programs of the run are nearly idle.
+    fn is_idle(&self) -> bool {
+        let is_idle =
+            |node: &NodeUsage| node.usage.process_cpu_secs < IDLE_CORES_MAX * node.usage.secs;
+        self.nodes.iter().any(|node| node.role == Role::Server) && self.nodes.iter().all(is_idle)
+    }
+
     pub(super) fn full_machine(&self) -> Option<Bottleneck> {
+        if self.is_idle() {
+            return None;
+        }
         let (node, used) = self.busiest_node(|NodeUsage { usage, .. }| {
             (usage.busy_cores() + usage.steal_cores) / usage.cores.max(1) as f64
         })?;
@@ -283,6 +295,21 @@ mod tests {
                 found.kind == kind && found.text.contains(words),
                 "{found:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_machine_that_others_fill_does_not_limit_a_store_that_sleeps() {
+        for (store_cores, kind) in [(0.02, Resource::Unknown), (0.5, Resource::MachineCpu)] {
+            let mut nodes = [node(Role::Client, 16.0, 0.0), node(Role::Server, 16.0, 0.0)];
+            nodes[0].usage.process_cpu_secs = 0.01;
+            nodes[1].usage.process_cpu_secs = store_cores;
+            let used = ResourceUse {
+                nodes: &nodes,
+                shares_machines: true,
+                ..ResourceUse::default()
+            };
+            assert_eq!(used.bottleneck().kind, kind);
         }
     }
 

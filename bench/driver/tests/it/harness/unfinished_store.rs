@@ -45,7 +45,9 @@ pub enum Flaw {
     FailsKey(&'static str),
     /// Closes the connection that brings one in so many commands, without a reply.
     HangsUpOneIn(u64),
-    /// The same for the command with this number alone.
+    /// Closes every second connection at the command that follows its first unknown one.
+    HangsUpAfterError,
+    /// Closes the connection that brings the command with this number, without a reply.
     HangsUpAt(u64),
     /// Pauses for 3 s at the first get of this key. With a leading `-` it is the end of a trial's key.
     PausesOnceAt(&'static str),
@@ -67,6 +69,7 @@ pub struct UnfinishedStore {
     /// The most commands that one read has brought.
     pub pipeline_max: AtomicU64,
     commands: AtomicU64,
+    connections: AtomicU64,
     is_dead: AtomicBool,
     paused_at: Mutex<HashSet<&'static str>>,
 }
@@ -114,6 +117,8 @@ impl UnfinishedStore {
         } else {
             &self.records
         };
+        let number = self.connections.fetch_add(1, Ordering::Relaxed) + 1;
+        let hangs_up_after_error = self.has(Flaw::HangsUpAfterError) && number.is_multiple_of(2);
         let mut input = Vec::new();
         let mut room = vec![0; 64 << 10];
         while let count @ 1.. = stream.read(&mut room)? {
@@ -142,6 +147,9 @@ impl UnfinishedStore {
                 input.clear();
             }
             stream.write_all(&replies.concat())?;
+            if hangs_up_after_error && replies.iter().any(|reply| reply.starts_with(b"-ERR")) {
+                return stream.read(&mut room).map(drop);
+            }
             let has_remainder = !replies.is_empty() && !input.is_empty();
             if self.has(Flaw::ClosesAfterEachReply)
                 || (self.has(Flaw::DropsRemainder) && has_remainder)
