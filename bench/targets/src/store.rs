@@ -38,7 +38,7 @@ pub struct Fault {
     text: String,
     /// Whether the store may go on with another server.
     pub(crate) is_loss: bool,
-    /// Whether a connection has ended, even if an error before that may explain it. Another connection may last.
+    /// Whether the connection has ended, with or without an error reply. A new connection may succeed.
     pub(crate) is_hang_up: bool,
     is_breach: bool,
     /// Whether the store wants a login that the address lacks, or refuses the given one.

@@ -115,7 +115,6 @@ impl Source {
             task.into(),
             TRIAL_STREAM + batch_size as u64,
         ]);
-        let operations = batch_size * config.hosts.len();
         let share = |kind| config.spec.mix().share(kind);
         let put_share = if config.cache {
             // In a cold cache, a put follows each get.
@@ -126,18 +125,20 @@ impl Source {
             // A put in place of a delete or an insert could create a record that the workload never writes.
             share(Kind::Update) + share(Kind::ReadModifyWrite) + share(Kind::CompareAndSet)
         };
-        // Puts of more records would warm a cache.
-        let tried_records = if config.cache {
-            1
+        let records: Vec<u64> = if config.cache {
+            // Puts of more records would warm the cache. Only this record's server gets a batch.
+            vec![0; batch_size]
         } else {
-            config.spec.records()
+            let operations = 0..batch_size * config.hosts.len();
+            operations
+                .map(|_| random.below(config.spec.records()))
+                .collect()
         };
-        let records = (0..operations).map(|_| random.below(tried_records));
         Self::Mixed(MixedSteps {
-            records: records.collect(),
+            operations: records.len(),
+            records,
             put_share,
             random,
-            operations,
             batch_size,
         })
     }

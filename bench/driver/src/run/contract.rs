@@ -19,7 +19,7 @@ use crate::terminal::say;
 const STALL_TIME: Duration = Duration::from_secs(2);
 /// The same in the trial of the load, where a slow store needs up to 4 s for a round.
 const TRIAL_STALL_TIME: Duration = Duration::from_secs(6);
-/// The trials of a fast store end sooner, even with a silent one among them.
+/// The time between two lines of progress. A fast store's trials end before the first line.
 const PROGRESS_PAUSE: Duration = Duration::from_secs(4);
 
 /// The run has not begun, because the store breaks its contract. The text has several lines.

@@ -86,7 +86,7 @@ async fn obstacle(
     let (text, is_final) = match target.try_contract(occasion, 0, |_| ()).await {
         Diagnosis::NoReply(text) => (text, false),
         Diagnosis::OnlyFirstConnection(text) => (text, true),
-        // A check could meet the store's start, and end it with an optional command.
+        // The store may listen by now, so `check` is not called: its optional commands could end the store.
         Diagnosis::NoConnection => return Ok(Some("it accepts no connection".to_owned())),
         Diagnosis::NotTried => return Ok(target.check().await.err().map(|it| it.to_string())),
         _ => return Ok(None),

@@ -160,7 +160,7 @@ fn prints_cure(flaw: Flaw, flags: &str, cure: &str) {
 #[test]
 #[ignore = "full tier"]
 fn a_store_that_answers_the_workers_during_a_diagnosis_is_not_accused_of_silence() {
-    let store = UnfinishedStore::start(&[Flaw::PausesOnceAt("17"), Flaw::PausesOnceAt("-3")]);
+    let store = UnfinishedStore::start(&[Flaw::StallsUntilProbeAt("17"), Flaw::PausesOnceAt("-3")]);
     let (code, text) = measure(&store, QUICK);
     assert_eq!(code, 0, "{text}");
     assert!(!text.contains("likely cause"), "{text}");

@@ -17,7 +17,8 @@ STANDARD_BATCHES = ("--batch-size", older_programs.STANDARD_JOB["batch-size"])
 # Sets the batches of the default load, in place of the client's own trial of the store.
 BATCH_SIZE_FLAG = "--default-batch-size"
 # Appended to a run's flags, these make it a probe: a short run that shows which load its store needs.
-PROBE = ("--secs", "1", "--warmup-secs", "0")
+# Its window is longer than DRAIN_SECS_MAX, because a store may answer all first batches only then.
+PROBE = ("--secs", "3", "--warmup-secs", "0")
 # A store that answers a load within this time keeps it. The client's own trial has the same rule.
 DRAIN_SECS_MAX = 2
 

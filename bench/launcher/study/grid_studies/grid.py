@@ -14,6 +14,7 @@ from dataclasses import replace
 from datetime import datetime, timedelta, timezone
 from functools import partial
 from itertools import count
+from pathlib import Path
 from statistics import mean
 
 from bench.launcher.common import installation
@@ -113,19 +114,15 @@ class Grid(Study):
     def _fit_batch_size(self) -> None:
         """Gives all points smaller batches if a store is slow. It might else answer no batch in the measured window.
 
-        Raises a LaunchError if a store's speed stays unknown, because later sessions keep the size.
+        Raises a LaunchError if no short run has a result, because later sessions keep the size.
         """
         requests = other_stores.requests_max(self._definition) if self._sizing_points else 0
-        size = presets.LOAD_BATCH_SIZE
-        for number, run in enumerate(self._sizing_points if requests else ()):
-            name = f"batches-{number}"
-            outcome = self._probe(run, name)
-            if not outcome.summary or not outcome.summary.get("ops_per_sec"):
-                raise LaunchError(
-                    f"{self._no_result(run, name, outcome)}\n"
-                    "The study needs that run for its batch size, unless you give the axis batch-size."
-                )
-            size = default_load.fitted_batch_size(outcome.summary, requests, size)
+        if not requests:
+            return
+        summaries = self._probe_all(self._sizing_points, "batches")
+        if not summaries:
+            raise LaunchError("the study needs a short run for its batch size, unless you give the axis batch-size")
+        size = min(default_load.fitted_batch_size(each, requests, presets.LOAD_BATCH_SIZE) for each in summaries)
         if size == presets.LOAD_BATCH_SIZE:
             return
         self._runner.progress.say(f"a store is slow, so all points get batches of {size}")
@@ -181,35 +178,29 @@ class Grid(Study):
         group = other_stores.load_group(run)
         if group in self._probed_loads:
             return self._probed_loads[group]
-        summaries = []
-        for number, probed in enumerate(other_stores.probed_stores(self._definition, run)):
-            name = f"{run.order}-{number}"
-            outcome = self._probe(probed, name)
-            if outcome.summary and outcome.summary.get("ops_per_sec"):
-                summaries.append(outcome.summary)
-            else:
-                self._runner.progress.say(self._no_result(probed, name, outcome))
+        summaries = self._probe_all(other_stores.probed_stores(self._definition, run), str(run.order))
         self._probed_loads[group] = smallest = min(summaries, key=default_load.batch_size, default=None)
         if smallest and default_load.is_reduced_for_speed(smallest):
             size = default_load.batch_size(smallest)
             self._runner.progress.say(f"a store is slow, so all stores get batches of {size:,} at this point")
         return smallest
 
-    def _probe(self, run: Run, name: str) -> Outcome:
-        """Makes a short run that does not count. Raises a LaunchError if it says nothing about the store."""
-        words = [*without_flags(self._definition.words(run), ["--event"]), *default_load.PROBE]
-        self._runner.progress.add(1)
-        request = Request(f"probes/{name}", words, f"load of {point_texts.describe(run.point)}")
-        outcome = self._runner.run(self._folder.path, request)
-        outcome.require_result()
-        return outcome
-
-    def _no_result(self, run: Run, name: str, outcome: Outcome) -> str:
-        """Explains a short run without a figure. The launcher's own messages may show a server's log."""
-        complaints = (self._folder.path / "probes" / name / COMPLAINTS).read_text(encoding="utf-8").strip()
-        causes = [complaints if outcome.exit_code else "", outcome.reason, *(outcome.summary or {}).get("reasons", [])]
-        cause = next(filter(None, causes), "no operation was answered")
-        return f"the short run with {point_texts.describe(run.point)} gave no result, see {outcome.files}:\n{cause}"
+    def _probe_all(self, points: list[Run], name: str) -> list[Summary]:
+        """Makes a short run that does not count at each point. Returns the results, and explains each missing one."""
+        summaries = []
+        for number, run in enumerate(points):
+            words = [*without_flags(self._definition.words(run), ["--event"]), *default_load.PROBE]
+            point = point_texts.describe(run.point)
+            request = Request(f"probes/{name}-{number}", words, f"load of {point}")
+            self._runner.progress.add(1)
+            outcome = self._runner.run(self._folder.path, request)
+            outcome.require_result()
+            if outcome.summary and outcome.summary.get("ops_per_sec"):
+                summaries.append(outcome.summary)
+            else:
+                cause = _cause_of_failure(outcome, self._folder.path / request.name)
+                complain(f"the short run with {point} gave no result, see {outcome.files}:\n{cause}")
+        return summaries
 
     def conclude(self) -> int:
         self._print_tables()
@@ -267,3 +258,10 @@ def busy_loop() -> Iterator[None]:
             yield
         finally:
             loop.kill()
+
+
+def _cause_of_failure(outcome: Outcome, logs: Path) -> str:
+    """The launcher's own messages come first, because they may show a server's log."""
+    complaints = (logs / COMPLAINTS).read_text(encoding="utf-8").strip() if outcome.exit_code else ""
+    causes = [complaints, outcome.reason, *(outcome.summary or {}).get("reasons", [])]
+    return next(filter(None, causes), "no operation was answered")

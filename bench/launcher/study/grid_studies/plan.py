@@ -81,7 +81,7 @@ class Definition:
     default_placement: str = "load"
     # Replaces the preset's batch size, because a store is too slow for that. A later session keeps it.
     fitted_batch_size: int | None = None
-    # A study whose first runs had no connection for each task keeps that, so that its points stay comparable.
+    # True for a study whose first runs shared connections among their tasks. Its later runs must be comparable.
     shares_connections: bool = False
     # The keys of the points that do not fit the nodes, with repetition 0. A later session may have more nodes.
     left_out: frozenset[str] = frozenset()

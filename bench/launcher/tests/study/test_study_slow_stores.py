@@ -81,6 +81,12 @@ def test_load_begins_only_when_it_knows_the_speed_of_its_store(
     assert {row["flags"]["batch-size"] for row in grid(runs, *words, flags=("--store", mine))} == {2}
 
 
+def test_load_goes_on_if_only_one_of_its_short_runs_has_no_result(runs: MockRuns, mine: str) -> None:
+    runs.on_run = lambda summary: summary.update(ops_per_sec=100 if runs.summaries else 0)
+    rows = grid(runs, "load", "tasks=64", flags=("--store", mine))
+    assert {row["flags"]["batch-size"] for row in rows} == {2}
+
+
 def test_a_load_study_that_began_with_shared_connections_keeps_them(
     runs: MockRuns, mine: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -69,7 +69,7 @@ pub enum Diagnosis {
     WrongReply(String),
     /// Each breach is a silence, a lost connection or an error. A store that is still starting may do that.
     NoReply(String),
-    /// As [`NoReply`](Self::NoReply), after the store has answered on its first connection. Later trials cannot show that.
+    /// The store has answered on one connection, and then not on a new one. Another diagnosis would find only silence.
     OnlyFirstConnection(String),
 }
 

@@ -49,8 +49,10 @@ pub enum Flaw {
     HangsUpAfterError,
     /// Closes the connection that brings the command with this number, without a reply.
     HangsUpAt(u64),
-    /// Pauses for 3 s at the first get of this key. With a leading `-` it is the end of a trial's key.
+    /// Pauses a connection for 3 s at the first get of this key. With a leading `-` it is the end of a trial's key.
     PausesOnceAt(&'static str),
+    /// Holds back the reply to the first get of this key, until a probe arrives on another connection.
+    StallsUntilProbeAt(&'static str),
     /// Closes a connection that has been idle for 50 ms.
     ClosesIdle,
     /// Needs so many milliseconds for each get and set, one after the other.
@@ -160,6 +162,26 @@ impl UnfinishedStore {
         Ok(())
     }
 
+    fn pause_at(&self, key: &str) {
+        let is_due = |name| is_meant(name, key) && self.paused_at.lock().unwrap().insert(name);
+        for flaw in &self.flaws {
+            match *flaw {
+                Flaw::PausesOnceAt(name) if is_due(name) => thread::sleep(Duration::from_secs(3)),
+                Flaw::StallsUntilProbeAt(name) if is_due(name) => self.await_probe(),
+                _ => {}
+            }
+        }
+    }
+
+    /// Waits for the first trial of a diagnosis.
+    fn await_probe(&self) {
+        let earlier = self.log.lock().unwrap().len();
+        let is_probe = |(_, key): &(String, String)| key.ends_with("-1");
+        while !self.log.lock().unwrap()[earlier..].iter().any(is_probe) {
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+
     fn execute(&self, command: &Command, records: &Records) -> io::Result<Vec<u8>> {
         let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let is_known = matches!(words[..], [b"GET" | b"DEL", _] | [b"SET", _, _]);
@@ -179,6 +201,9 @@ impl UnfinishedStore {
             .unwrap()
             .push((text(words[0]), text(words[1])));
         let number = self.commands.fetch_add(1, Ordering::Relaxed) + 1;
+        if words[0] == b"GET" {
+            self.pause_at(&text(words[1]));
+        }
         let mut records = records.lock().unwrap();
         let mut value = words.get(2).map(|value| value.to_vec()).unwrap_or_default();
         for flaw in &self.flaws {
@@ -194,13 +219,6 @@ impl UnfinishedStore {
                 }
                 Flaw::HangsUpAt(at) if number == at => {
                     return Err(io::ErrorKind::ConnectionReset.into());
-                }
-                Flaw::PausesOnceAt(end)
-                    if words[0] == b"GET"
-                        && is_meant(end, &text(words[1]))
-                        && self.paused_at.lock().unwrap().insert(end) =>
-                {
-                    thread::sleep(Duration::from_secs(3));
                 }
                 Flaw::Slow(millis) => thread::sleep(Duration::from_millis(millis)),
                 Flaw::ReadsLines => value.truncate(
