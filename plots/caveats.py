@@ -20,6 +20,7 @@ CLAUSES = {
     "server-stutters": "a server paused repeatedly",
     "missing-replicas": "replicas were missing",
     "not-checked": "some checks lacked their data",
+    "planned-faults": "operations failed during the planned faults",
     "not-loaded": "the run did not load the store's records itself",
     "not-verified": "values were not verified",
     "stalled": "a server stalled",

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from matplotlib.axes import Axes
 
+from plots import outages
 from plots.style import FAINT
 from plots.units import ops_text, percent
 
@@ -34,6 +35,8 @@ class RunEvent:
     resent: float | None = None
     redirected: float | None = None
     stale_ops: float | None = None
+    outage_secs: float | None = None
+    silence_limit_secs: float | None = None
 
 
 # The columns of events.csv that describe an effect.
@@ -56,7 +59,7 @@ def _event(row: dict[str, str]) -> RunEvent:
     if row["server"] and row["server"] != row["target"]:
         name += f" (server {row['server']})"
     begin = float(row["begin_secs"])
-    effect = {column: float(row[column]) for column in EFFECT if row[column]}
+    effect = {column: float(row[column]) for column in EFFECT if row.get(column)}
     return RunEvent(name, begin, float(row["end_secs"] or begin), **effect)
 
 
@@ -77,6 +80,8 @@ def sentence(event: RunEvent) -> str:
     said = f"{event.begin:.1f} s: {event.name}"
     if event.end - event.begin > MOMENT_SECS:
         said += f", for {event.end - event.begin:.1f} s"
+    if event.outage_secs is not None:
+        said += f". The outage was {outages.text(event.outage_secs, event.silence_limit_secs)}"
     return f"{said}. {_throughput(event)}{_trouble(event)}"
 
 
@@ -96,13 +101,14 @@ def _throughput(event: RunEvent) -> str:
 
 def _trouble(event: RunEvent) -> str:
     """Describes the errors and retries that clients had; empty if they are unknown."""
-    if not event.longest_pause_secs:  # only the clients of a cluster measure it
+    if not event.longest_pause_secs:  # older clients measure it only on a cluster
         if event.failed_ops or event.unknown_ops:
             return f" {event.failed_ops:,.0f} operations failed, and {event.unknown_ops:,.0f} have an unknown outcome."
         return ""
     said = (
         f" The longest pause of an operation was {event.longest_pause_secs:.3g} s; {event.failed_ops:,.0f} operations "
-        f"failed, {event.unknown_ops:,.0f} have an unknown outcome, {event.resent:,.0f} groups were "
-        f"resent and {event.redirected:,.0f} redirected"
+        f"failed, {event.unknown_ops:,.0f} have an unknown outcome"
     )
+    if event.resent or event.redirected:
+        said += f", {event.resent:,.0f} groups were resent and {event.redirected:,.0f} redirected"
     return f"{said}, and {event.stale_ops:,.0f} answers were stale." if event.stale_ops else f"{said}."

@@ -23,7 +23,7 @@ try:
     if __name__ == "__main__":
         interrupt.end_quietly()  # before the slow imports
         tuning.tune_process()
-    from plots import deployment, events, figures, hdr_log, workload
+    from plots import deployment, events, figures, hdr_log, violation, workload
 except ModuleNotFoundError as error:
     sys.exit(
         f"plot.py: the Python package {error.name} is missing. run-cluster.sh sets it up; by hand: "
@@ -187,8 +187,14 @@ def draw_nodes(directory: Path, summary: Summary) -> None:
         figures.draw_nodes(nodes, verdict_note(summary), directory / "nodes.png", marks)
 
 
+def draw_violation(directory: Path, summary: Summary) -> None:
+    if found := summary.get("violation"):
+        violation.draw(found, events.read(directory), directory / "violation.png")
+
+
 # Each function draws one or more figures from a run's directory and its summary.
 DRAWN = {
+    "violation.png": draw_violation,
     "throughput.png": draw_throughput,
     "latency.png": draw_latency,
     "latency-parts.png": draw_latency_parts,

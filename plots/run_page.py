@@ -7,13 +7,17 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
-from plots import caveats, deployment, events, findings, page, plot, run_tables, study_figures, workload
+from plots import caveats, deployment, events, findings, page, plot, run_tables, study_figures, violation_text, workload
 from plots.page import Figure, Page
 from plots.summary import Summary
 from plots.units import hit_rate_text, many, ms_text, ops_text, percent
 
 # Title and caption of a run's figures, in the order of the page; other figures follow under their names.
 PICTURES = {
+    "violation": (
+        "The violation",
+        "No correct store allows these operations together. A bar lasts from an operation's sending to its answer.",
+    ),
     "throughput": ("Throughput", "Operations answered in each second of the measured window."),
     "latency": (
         "Latency by percentile",
@@ -61,7 +65,7 @@ def make(directory: Path, ceilings: Path | None) -> tuple[Page, int]:
             badges=[(verdict, 1)],
             notices=list(filter(None, [deployment.testbed_notice(summary)])),
             sentences=[
-                _result(summary),
+                " ".join(filter(None, [_result(summary), violation_text.audit_sentence(summary)])),
                 *store_sentences(summary),
                 *map(events.sentence, events.read(directory)),
                 *_sentences(summary),

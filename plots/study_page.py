@@ -13,6 +13,7 @@ from plots import (
     deployment,
     faults,
     findings,
+    outages,
     page,
     plot,
     record,
@@ -136,6 +137,7 @@ def _badges(data: Study) -> list[tuple[str, int]]:
 
 def _notices(data: Study) -> list[str]:
     said = list(filter(None, [deployment.testbed_notice(*(run.summary for run in data.runs if run.counts))]))
+    said += outages.unequal_limits(run.summary for run in data.runs)
     if data.left_out:
         # Many points share the split that is too large.
         labels = list(dict.fromkeys(study.label(values, ["split"] if "split" in values else None) for values in data.left_out))

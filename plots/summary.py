@@ -4,6 +4,12 @@ from __future__ import annotations
 
 from typing import Any, TypedDict
 
+# The rules of the verdict that no overload excuses.
+WRONG_ANSWERS = {
+    "wrong-values", "stale-reads", "misses", "lost-writes", "not-linearizable", "stale-members", "wrong-counters",
+    "not-atomic",
+}  # fmt: skip
+
 
 class Finding(TypedDict, total=False):
     rule: str
@@ -52,6 +58,10 @@ class Summary(TypedDict, total=False):
     cluster: dict[str, Any]
     audit: dict[str, Any]
     deployment: dict[str, Any]
+    violation: dict[str, Any]
+    member_reads: dict[str, Any]
+    pauses: list[list[float]]
+    has_hang_ups: bool
     # The launcher adds these.
     events: list[dict[str, Any]]
     hardware: dict[str, dict[str, Any]]

@@ -26,6 +26,7 @@ Runs batchkv's benchmark, and writes its results below the current directory.
 Commands, each with its own --help:
   run      one run on this machine, on CloudLab or over ssh, with a report
   study    many runs over a grid of settings, with a report
+  check    looks for bugs in your own store
   report   draws the report of a run or of a study again
   example  writes a small store in Go, as a start for your own
 
@@ -37,6 +38,7 @@ Examples:
   batchkv run
   batchkv run 4 4 --hosts-file nodes
   batchkv study course
+  batchkv check mine.toml
   batchkv report logs/latest
 
 The store's own programs are batchkv-server, batchkv-client and batchkv-admin."""
@@ -97,10 +99,14 @@ def execute(argv: list[str]) -> int:
     if name in ("-V", "--version"):
         say(f"batchkv {version()}")
         return 0
-    commands = {"run": run, "study": study, "report": report, "example": example}
+    commands = {"run": run, "study": study, "check": check, "report": report, "example": example}
     if name not in commands:
-        raise UsageError(f"{name!r} is no command: use run, study, report or example; batchkv-client puts and gets records")
+        raise UsageError(f"{name!r} is no command: use {', '.join(commands)}; batchkv-client puts and gets records")
     return commands[name](words)
+
+
+def check(argv: list[str]) -> int:
+    return study(["check", *argv])
 
 
 def version() -> str:

@@ -15,7 +15,7 @@
 //! Writes are numbered in the order of sending, so the rule needs no clock. A watermark records which writes were acknowledged
 //! when F was sent: all of the worker's writes below it, to any record. The watermark is the first write of the oldest request
 //! that has not ended. So the rule detects values that are at least a round trip old. A request stops the watermark for ever if
-//! it never ends, times out, or has a write that was refused. This can miss stale reads, but never reports false ones.
+//! it never ends, or has a write of unknown outcome. This can miss stale reads, but never reports false ones.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hint::select_unpredictable;
@@ -118,7 +118,7 @@ impl StaleReadDetector {
         Ticket(self.over + self.under_way.len() as u64 - 1)
     }
 
-    /// Registers that all writes of the request were acknowledged.
+    /// Registers that each write of the request was acknowledged, or refused. No read may return a refused write.
     pub fn end(&mut self, ticket: Ticket) {
         let place = ticket.0.checked_sub(self.over);
         if let Some(request) = place.and_then(|place| self.under_way.get_mut(place as usize)) {

@@ -3,7 +3,7 @@
 //! ```text
 //! run/                the stages of a run, on the main thread; gives its counts to `batchkv_report`, which makes results of them
 //!  |  client_barrier/  synchronises the clients of a run
-//!  |  observation/     servers' clocks and threads, samples of this machine, Prometheus metrics
+//!  |  observation/     servers' clocks and threads, samples of this machine, Prometheus metrics, readers of members
 //!  |  load/            worker threads: connections, tasks, requests, pacing, counts
 //!  '> history/         what workers record for the check of linearizability and the audit
 //! command/            command line, YCSB's properties and configuration; commands for single keys; verify-workload
@@ -47,7 +47,7 @@ use command::config_error::ConfigError;
 use command::lookup::look_up;
 use command::{verify, ycsb};
 use run::Measured;
-use run::contract::ContractBreach;
+use run::contract::{ContractBreach, Unsupported};
 use run::overwrite_guard::OverwriteRefused;
 use terminal::{complain, say, show};
 use tokio::runtime;
@@ -99,6 +99,8 @@ fn fail(error: &anyhow::Error, typed: &RunArgs) -> ExitCode {
     let Some(refused) = error.downcast_ref::<OverwriteRefused>() else {
         let kind = if error.is::<ContractBreach>() {
             "contract"
+        } else if error.is::<Unsupported>() {
+            "unsupported"
         } else {
             "failed"
         };
@@ -183,7 +185,7 @@ fn measure(
     }
     let Measured {
         results,
-        extension,
+        mut extension,
         store,
         interrupted,
     } = runtime()?.block_on(run::run(config))?;
@@ -191,7 +193,7 @@ fn measure(
     let measured = output
         .as_ref()
         .map_or(Ok(()), |dir| results.write_with(&extension, dir));
-    let results = merge::judge_client_with(alone, results, &store);
+    let results = merge::judge_client_extended(alone, results, &mut extension, &store);
     say(report::report_with(
         &results.summary,
         &extension,

@@ -9,12 +9,14 @@ from dataclasses import replace
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import Settings, flag_value, label_of
+from bench.launcher.faults import events
 from bench.launcher.machines.testbeds import Testbed
 from plots import older_programs
 
 # Older clients lack these flags.
 SHARES_MACHINE = "--shares-machine"
 REFUSE_OVERWRITE = "--refuse-overwrite"
+FAULT_SECS = "--fault-secs"
 
 # Asks a program whether it takes these flags.
 Takes = Callable[[tuple[str, ...]], bool]
@@ -98,6 +100,13 @@ def _seconds(text: str, default: float) -> float:
         return float(text.removesuffix("s"))
     except ValueError:
         return default
+
+
+def fault_flags(config: Config) -> list[str]:
+    """Tells a client the times of the events."""
+    if not (config.events and config.takes_faults):
+        return []
+    return [FAULT_SECS, ",".join(f"{begin}..{end}" for begin, end in events.spans(config.events))]
 
 
 def summary_flags(config: Config) -> list[str]:

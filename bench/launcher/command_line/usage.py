@@ -52,7 +52,8 @@ Another store:
                        redis, valkey, kvrocks, garnet, memcached, etcd. A description has the lines
                          protocol = "redis"
                          command = "./server --bind {{address}} --port {{port}}"
-                       Three replicas in place of shards: redis-replicated and the like
+                       With members = 3 the servers are replicas in place of shards, as are those
+                       of redis-replicated and the like
   --down-after-ms MS   the timeout after which their sentinels fail over (default: 5000)
   --target URL         a store that runs already, like redis://kv:6379; all nodes are clients. For a
                        running batchkv write --servers 0 --hosts HOST:PORT,...
@@ -70,7 +71,7 @@ Faults, in the measured window; events.csv, the plots and the report show their 
                        random. A and B are comma-separated targets or clients (client0), or `rest`
                        for all other servers
   --isolate            run each local program in its own network namespace, so that events can cut
-                       and slow links. Needs root, as iptables and tc do on remote nodes
+                       and slow links. Needs root or user namespaces; remote nodes need root
 
 Where:
   --hosts-file FILE    nodes to use, one per line: [user@]name[:ssh_port] [data_address]

@@ -37,7 +37,9 @@ class Deployment(ABC):
     server_program: ClassVar[str | None] = CLIENT_BINARY
     # Whether the servers are members of a batchkv cluster, so that batchkv-admin reaches them.
     has_admin: ClassVar[bool] = False
-    # Whether the servers connect to each other, at the ports that `faults.connections` knows.
+    # Whether the servers are the members of a store from a description, or of a known one.
+    has_members: ClassVar[bool] = False
+    # Whether the servers connect to each other.
     has_peer_ports: ClassVar[bool] = False
     # Whether the message about a killed server suggests --replicas.
     advises_replicas: ClassVar[bool] = False
@@ -155,11 +157,11 @@ class Deployment(ABC):
         up = [node.index for node in servers.nodes if servers.supervisor.runs(node)]
         return self.members(servers).with_roles(["leader"], up)["leader"]
 
-    def leader_flags(self, servers: Servers) -> list[str]:
+    def leader_flags(self, servers: Servers, leader: int | None = None) -> list[str]:
         """As `address_flags`. The leader comes first, so that no follower forwards the operations."""
         plan = servers.plan
         hosts = list(plan.peers if plan.sentinels else plan.hosts)
-        hosts.insert(0, hosts.pop(self.leader(servers)))
+        hosts.insert(0, hosts.pop(self.leader(servers) if leader is None else leader))
         return self.address_flags(hosts)
 
     def late_client_flags(self, servers: Servers) -> list[str]:

@@ -55,7 +55,10 @@ class DescribedStore(Deployment):
 
     def event_refusal(self, event: Event) -> str | None:
         if event.has_role or event.action in events.OF_CLUSTERS:
-            return "the servers of --store form no cluster: kill, stop, pause or restart one by its number"
+            return (
+                "the servers of --store form no cluster: kill, stop, pause or restart one by its number. "
+                "A replicated store needs a line like members = 3"
+            )
         return None
 
     @property
@@ -98,10 +101,14 @@ class DescribedStore(Deployment):
     def provided(self, programs: Path, shells: list[Shell], sites: list[Site]) -> AbstractContextManager[list[Site]]:
         return store_files.provided(self.store, programs, shells, sites)
 
+    @property
+    def keeps_results(self) -> bool:
+        return self.store.uses("results") or any(RESULTS_PLACEHOLDER in word for word in self.config.server_args)
+
     def keeping_results(
         self, programs: Path, shells: list[Shell], sites: list[Site], run_dir: Path
     ) -> AbstractContextManager[list[Site]]:
-        if self.store.uses("results") or any(RESULTS_PLACEHOLDER in word for word in self.config.server_args):
+        if self.keeps_results:
             return store_results.kept(store_files.paths(self.store, programs), shells, sites, run_dir)
         if _LOST_PROFILE.search(" ".join(self.store.command)):
             warn("the profile will be removed with the store's directory: to keep it, give perf -o {results}/perf.data")
@@ -135,6 +142,7 @@ class DescribedStore(Deployment):
         given = [word.replace(RESULTS_PLACEHOLDER, site.store_results) for word in self.config.server_args]
         command = [*site.wrapper, site.binary, "run-store", *self.address_flags([hosts[index]])]
         command += ["--ready-secs", str(store.ready_secs), "--scratch", site.store_directory]
+        command += ["--member"] if self.has_members and self.config.takes_faults else []
         command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv"]
         command += ["--", *store.words(self.placeholders(sites, hosts, index))]
         command += without_flags(given, ["--threads"]) if store.uses("threads") else given

@@ -1,4 +1,4 @@
-"""--store redis-replicated and the like: servers of another store that all hold the same records."""
+"""--store with members, such as redis-replicated: servers of another store that all hold the same records."""
 
 from __future__ import annotations
 
@@ -7,12 +7,15 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench.launcher.command_line.arguments import Config
+from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import flag_value
 from bench.launcher.deployments import cluster
-from bench.launcher.deployments.cluster_admin import Cluster
+from bench.launcher.deployments.cluster_admin import WHOLE_SECS, Cluster
 from bench.launcher.deployments.described_store import DescribedStore
 from bench.launcher.deployments.placement import Placement
-from bench.launcher.deployments.replica_set import ReplicaSet
+from bench.launcher.deployments.replica_set import NO_ROLES, ReplicaSet
 from bench.launcher.deployments.servers import Servers
+from bench.launcher.faults import events
 from bench.launcher.faults.event_runner import Members
 from bench.launcher.faults.events import Event
 from bench.launcher.machines.nodes import Node
@@ -25,9 +28,16 @@ from bench.launcher.supervision.program import Program
 
 # A sentinel needs a file that it can rewrite. $0 is the program, and $1 the file's text.
 START_SENTINEL = 'printf %s "$1" >sentinel.conf && exec "$0" sentinel.conf --sentinel'
+# Unless an event names a role, the launcher waits only this long for a leader. The client explains a longer wait.
+LEADER_SECS = 5
+# The key of a store's record that has the number of its first leader, if the members tell their roles.
+FIRST_LEADER = "first_leader"
 
 
 class ReplicatedStore(DescribedStore):
+    has_members = True
+    has_peer_ports = True
+
     @staticmethod
     def fits(config: Config) -> bool:
         return config.replication is not None
@@ -37,7 +47,16 @@ class ReplicatedStore(DescribedStore):
         assert self.store.replication  # `fits` has seen it
         return self.store.replication
 
+    @property
+    def may_tell_roles(self) -> bool:
+        """Whether the launcher may ask the members for their roles."""
+        words = [*self.config.client_args, *(word for words in self.config.passed_on for word in words)]
+        options = [*self.store.options, *(flag_value(words, "--target-options") or "").split(",")]
+        return self.store.protocol == "etcd" or (self.store.protocol == "redis" and "minimal" not in options)
+
     def event_refusal(self, event: Event) -> str | None:
+        if event.has_role and not self.may_tell_roles:
+            return "members tell no roles over memcached's protocol, or with the option minimal: name one by its number"
         return member_event_refusal(event, self.replication.members)
 
     def placed(self, programs: Path, servers: dict[Shell, Site]) -> tuple[Placement, Config]:
@@ -47,6 +66,7 @@ class ReplicatedStore(DescribedStore):
         peers = self.peers(sites)
         return super().placeholders(sites, hosts, index) | {
             "peers": ",".join(peers),
+            "hosts": ",".join(hosts),
             "urls": ",".join(f"m{number}=http://{peer}" for number, peer in enumerate(peers)),
             "first_address": sites[0].address,
             "first_port": hosts[0].rpartition(":")[2],
@@ -68,10 +88,14 @@ class ReplicatedStore(DescribedStore):
         return tuple(programs)
 
     def client_flags(self, sites: list[Site], hosts: Sequence[str]) -> list[str]:
-        return self.identity_flags(sites)
+        if not self.config.takes_faults:
+            return self.identity_flags(sites)
+        stale = ["--stale-members"] if self.store.allows_stale_reads else []
+        return [*self.identity_flags(sites), "--store-members", ",".join(hosts), *stale]
 
     def late_client_flags(self, servers: Servers) -> list[str]:
-        return [*self.leader_flags(servers), *super().late_client_flags(servers)]
+        first = int(str((servers.record.store or {}).get(FIRST_LEADER, 0)))
+        return [*self.leader_flags(servers, first), *super().late_client_flags(servers)]
 
     def shards(self, servers: Servers) -> list[Node]:
         return servers.nodes[:1]
@@ -82,18 +106,32 @@ class ReplicatedStore(DescribedStore):
 
     def await_members(self, servers: Servers) -> None:
         plan = servers.plan
-        # A sentinel that finds no replicas at its start asks again only after 10 s.
-        ReplicaSet(self.store.protocol, plan.hosts, ()).await_whole(servers.supervisor)
+        members = ReplicaSet(self.store.protocol, plan.hosts, ())
+        if self.replication.follower:
+            # A sentinel that finds no replicas at its start asks again only after 10 s.
+            members.await_whole(servers.supervisor)
         for program in plan.sentinels:
             servers.start(program)
         if plan.sentinels:
             ReplicaSet(self.store.protocol, plan.hosts, plan.peers).await_whole(servers.supervisor)
+        if self.may_tell_roles:
+            self._await_leader(members, servers)
+
+    def _await_leader(self, members: ReplicaSet, servers: Servers) -> None:
+        """Raises a UsageError if an event names a role, and no member claims to lead."""
+        with_role = next((event for event in self.config.events if event.has_role), None)
+        is_needed = with_role or self.store.protocol == "etcd"
+        leader = members.await_leader(servers.supervisor, WHOLE_SECS if is_needed else LEADER_SECS)
+        if leader is None and with_role:
+            raise UsageError(f"--event {with_role.text!r}: no member claims to lead: {NO_ROLES}")
+        _keep_leader(servers, leader)
 
     def members(self, servers: Servers) -> Members:
         return ReplicaSet(self.store.protocol, servers.plan.hosts, ())
 
     def before_stop(self, servers: Servers, has_failures: bool) -> None:
-        servers.kill()
+        if not self.keeps_results:
+            servers.kill()
 
 
 class RespCluster(ReplicatedStore):
@@ -107,6 +145,7 @@ class RespCluster(ReplicatedStore):
 
     def await_members(self, servers: Servers) -> None:
         cluster.await_complete(self.members(servers), servers)
+        _keep_leader(servers, self.leader(servers))
 
     def members(self, servers: Servers) -> Cluster:
         return Cluster.of(self.replication.members, servers.plan, servers.sites[0], servers.shells[0])
@@ -116,8 +155,14 @@ class RespCluster(ReplicatedStore):
         servers.kill()
 
 
+def _keep_leader(servers: Servers, leader: int | None) -> None:
+    if leader is not None and servers.record.store:
+        servers.record.store[FIRST_LEADER] = str(leader)
+
+
 def member_event_refusal(event: Event, members: int) -> str | None:
-    targets = ("leader", "follower", *map(str, range(members)))
-    if event.action in ("kill", "stop", "pause") and event.target in targets:
-        return None
-    return f"this store takes kill, stop, pause, with the targets {', '.join(targets)}"
+    if event.action in events.OF_CLUSTERS or "directory" in event.targets:
+        return "only batchkv's own cluster has partitions and a directory: use kill, stop, restart, pause, cut or slow"
+    if any(target.isdigit() and int(target) >= members for target in event.targets):
+        return f"there are the members 0 to {members - 1}"
+    return None

@@ -43,8 +43,8 @@ class Flow:
 class Connections:
     """The connections that a run's programs may have. Servers have the first numbers, then clients."""
 
-    def __init__(self, hosts: tuple[str, ...], is_cluster: bool, barrier_port: int) -> None:
-        """`hosts` has the address of every program of the run; a client has port 0."""
+    def __init__(self, hosts: tuple[str, ...], is_cluster: bool, barrier_port: int, peers: Iterable[str] = ()) -> None:
+        """`hosts` has the address of every program of the run; a client has port 0. `peers` are as in a Plan."""
         ends = [host.rpartition(":") for host in hosts]
         self.addresses = [address.strip("[]") for address, _, _ in ends]
         self.client_ports = [int(port) for _, _, port in ends if port != "0"]
@@ -52,6 +52,8 @@ class Connections:
         # All ports of each server; the defaults until its node has reported them.
         offsets = (0, PEER_PORT_OFFSET) if is_cluster else (0,)
         self.ports = [[port + more for more in offsets if port + more <= PORT_MAX] for port in self.client_ports]
+        # Another process than the server's may listen there, such as a sentinel. So the clients may connect to it too.
+        self._second_ports = {server: [int(peer.rpartition(":")[2])] for server, peer in enumerate(peers)}
         self._is_cluster = is_cluster
         self._barrier_port = barrier_port
 
@@ -67,9 +69,13 @@ class Connections:
     def _dialed_ports(self, dialer: int, listener: int) -> list[int]:
         if listener >= self.servers:
             return [self._barrier_port] if listener == self.servers < dialer else []
+        second = self._second_ports.get(listener, [])
         if dialer >= self.servers:
-            return [self.client_ports[listener]]
-        return self.ports[listener] if self._is_cluster else []
+            return [self.client_ports[listener], *second]
+        return self.all_ports(listener) if self._is_cluster else []
+
+    def all_ports(self, server: int) -> list[int]:
+        return list(dict.fromkeys([*self.ports[server], *self._second_ports.get(server, [])]))
 
     def refusal(self, cut: Collection[Link]) -> str | None:
         """A sentence with the cure if dropping the packets of these links would also cut another link."""

@@ -1,4 +1,4 @@
-"""Computes the effect of events on a run from the seconds in throughput.csv: pure, except for reading the file."""
+"""Computes the effect of events on a run from its seconds and pauses: pure, except for reading throughput.csv."""
 
 from __future__ import annotations
 
@@ -7,11 +7,16 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from bench.launcher.faults.events import Effect, Outcome
+from plots.summary import Summary
 
 # The throughput counts as recovered when it reaches this share of its value before the event.
 BACK = 0.95
 # The throughput before an event is the median of this many seconds.
 BEFORE_SECS = 10
+# An operation that a fault holds up may have been sent this much earlier.
+LEAD_SECS = 0.25
+# Events that begin within this time count as one fault.
+TOGETHER_SECS = 1.0
 
 
 @dataclass(frozen=True)
@@ -67,6 +72,23 @@ def add_effects(seconds: list[Second], outcomes: list[Outcome]) -> None:
             outcome.effect, before_ops_per_sec=before, least_ops_per_sec=least, recovery_secs=recovery_secs
         )
         quiet_from = end if recovery_secs is None else begin + recovery_secs
+
+
+def add_outages(summary: Summary, outcomes: list[Outcome]) -> None:
+    """Adds to each outcome the longest pause that begins before the next fault. Only its part after the event counts.
+
+    A run that has failed has no outages, because its last pause may have no end.
+    """
+    if "pauses" not in summary or any(finding["rule"] == "failed" for finding in summary.get("findings", ())):
+        return
+    limit = summary["flags"].get("silence-limit")
+    took = [(outcome.begin_secs, outcome) for outcome in outcomes if outcome.took and outcome.begin_secs is not None]
+    for begin, outcome in took:
+        next_fault = min((other for other, _ in took if other > begin + TOGETHER_SECS), default=float("inf"))
+        lengths = [end - max(start, begin) for start, end in summary["pauses"] if start < next_fault - LEAD_SECS]
+        outage_secs = round(max([0.0, *lengths]), 3)
+        limit_secs = float(limit) if limit else None
+        outcome.effect = replace(outcome.effect, outage_secs=outage_secs, silence_limit_secs=limit_secs)
 
 
 def _recovery(begin: float, before: float, after: list[Second]) -> tuple[int, float | None]:

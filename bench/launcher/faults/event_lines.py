@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from bench.launcher.common.terminal import say
 from bench.launcher.faults.event_runner import ENDS
 from bench.launcher.faults.events import Outcome
+from plots import outages
 
 # The effect of these events may take many seconds, so their start gets a line of its own.
 SLOW_ACTIONS = ("add", "drain", "restart")
@@ -38,3 +39,10 @@ class EventLines:
         yield f"event       {event.text}{remark}"
         if event.secs and outcome.end_secs is not None:
             yield f"ended       {event.text}"
+
+
+def outage_lines(outcomes: Iterable[Outcome]) -> Iterable[str]:
+    for outcome in outcomes:
+        effect = outcome.effect
+        if effect.outage_secs is not None:
+            yield f"outage      {outcome.event.text}: {outages.text(effect.outage_secs, effect.silence_limit_secs)}"

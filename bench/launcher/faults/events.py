@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import csv
 import io
+import math
 import random
 import re
 from collections.abc import Callable, Collection, Iterator
@@ -101,6 +102,8 @@ class Effect:
     resent: int | None = None  # groups of operations that clients resent
     redirected: int | None = None
     stale_ops: int | None = None
+    outage_secs: float | None = None  # the longest time in which a client has waited without a successful answer
+    silence_limit_secs: float | None = None  # after which the client has left a silent member; a part of the outage
 
 
 @dataclass
@@ -244,6 +247,25 @@ def restarted_servers(events: Collection[Event], servers: int) -> list[int]:
             if target in down:
                 down.remove(target)
     return sorted(restarted)
+
+
+def spans(events: Collection[Event]) -> list[tuple[float, float]]:
+    """Begin and end of each planned disturbance. That of a restart begins with the end of its server."""
+    ordered = sorted(events, key=lambda event: event.at_secs)
+    down: list[Event] = []
+    found = []
+    for place, event in enumerate(ordered):
+        begin, end = event.at_secs, event.at_secs + (event.secs or 0)
+        if event.action in ("cut", "slow") and event.secs is None:
+            end = next((later.at_secs for later in ordered[place:] if later.action == "heal"), math.inf)
+        elif event.action in ("kill", "stop"):
+            down.append(event)
+        elif event.action == "restart" and down:
+            ended = next((earlier for earlier in down if earlier.target == event.target), down[-1])
+            down.remove(ended)
+            begin = ended.at_secs
+        found.append((begin, end))
+    return found
 
 
 def check_pauses(events: Collection[Event]) -> None:

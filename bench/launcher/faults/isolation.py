@@ -21,6 +21,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from bench.launcher.common.errors import UsageError
+from bench.launcher.faults import user_namespace
 from bench.launcher.faults.root_shell import RootShell
 from bench.launcher.machines.site import Site
 
@@ -56,7 +57,11 @@ def has_sent(statistics: str) -> bool:
 def check(flag: str = "--isolate") -> None:
     """Raises a UsageError if this user cannot create the namespaces that a flag asks for."""
     if os.geteuid() != 0:
-        raise UsageError(f"{flag} makes network namespaces, which needs root: start it with sudo")
+        if flag != "--isolate":
+            raise UsageError(f"{flag} makes network namespaces, which needs root: start it with sudo")
+        if obstacle := user_namespace.obstacle():
+            raise UsageError(f"{flag} needs iproute2, and root or user namespaces ({obstacle}): start it with sudo")
+        return
     for tool in ("ip", "tc"):
         if shutil.which(tool) is None:
             raise UsageError(f"{flag} needs {tool}: sudo apt-get install iproute2")

@@ -175,8 +175,10 @@ class NodeLinks:
         self._write_rules()
 
     def slow(self, server: int, bytes_per_sec: int) -> None:
-        self._read_ports(range(self._connections.servers))
-        self._interface(server).limit(bytes_per_sec, (port for ports in self._connections.ports for port in ports))
+        servers = range(self._connections.servers)
+        self._read_ports(servers)
+        ports = [port for each in servers for port in self._connections.all_ports(each)]
+        self._interface(server).limit(bytes_per_sec, ports)
 
     def heal(self) -> None:
         self.join(list(self._cut))
@@ -188,7 +190,7 @@ class NodeLinks:
         self._write_rules()
         for interface in self._interfaces.values():
             if interface.limited_ports:
-                interface.redirect(self._connections.ports[server])
+                interface.redirect(self._connections.all_ports(server))
 
     def not_seen_cut(self, links: Collection[Link]) -> list[Link]:
         counted = {flow for interface in self._interfaces.values() for flow in interface.counted()}

@@ -95,6 +95,8 @@ class Store:
             has_files_in_memory=self.is_for_disks,
             replication=replication if self.members > 1 else None,
             threads_max=THREADS_MAX.get(self.program),
+            is_durable=self.program == "etcd",
+            allows_stale_reads=bool(self.follower),
         )
 
 
@@ -118,11 +120,14 @@ REDIS_CLIENT = "--target redis://{hosts}"
 ONE_THREAD = "one thread executes all commands; a cluster with one process per core was not tried"
 # https://redis.io/docs/latest/operate/oss_and_stack/management/replication/ and .../sentinel/
 REPLICATED = REDIS + " --repl-diskless-sync-delay 0 --min-replicas-to-write 1 --min-replicas-max-lag 10"
+# Without the announced addresses, the others would take a node's source address, at which nothing may listen.
+REPLICATED += " --replica-announce-ip {address}"
 SENTINEL = """\
 port {peer}
 bind {address}
 protected-mode no
 dir {dir}
+sentinel announce-ip {address}
 sentinel monitor batchkv {first_address} {first_port} 2
 sentinel down-after-milliseconds batchkv {down_after_millis}
 sentinel failover-timeout batchkv 60000

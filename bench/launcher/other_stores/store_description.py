@@ -19,8 +19,11 @@ from bench.launcher.common.errors import UsageError
 from bench.launcher.other_stores import command_text
 
 PROTOCOLS = ("redis", "memcached", "etcd")
-KEYS = ("name", "protocol", "command", "files", "options", "ready-secs")
+KEYS = ("name", "protocol", "command", "files", "options", "ready-secs", "members", "durable", "stale-reads")
 PLACEHOLDERS = ("address", "port", "host", "peer", "peer_host", "dir", "results", "threads", "index")
+# Only a description with `members` has these.
+MEMBER_PLACEHOLDERS = ("peers", "hosts")
+MEMBERS_MAX = 99
 READY_SECS_DEFAULT = 30
 READY_SECS_MAX = 3600
 # `{{word}}` stands for the text `{word}`, and `${word}` is a shell's.
@@ -30,7 +33,7 @@ _OPTION = re.compile(r"\w[\w=-]*")
 
 @dataclass(frozen=True)
 class Replication:
-    """How the servers of a known store hold the same records. `plan` has further placeholders for their commands."""
+    """How a store's servers hold the same records. `replicated_store` has further placeholders for known stores."""
 
     members: int
     follower: tuple[str, ...] = ()  # further words for all members after the first
@@ -50,6 +53,8 @@ class StoreDescription:
     has_files_in_memory: bool = False
     replication: Replication | None = None  # None: the servers are shards
     threads_max: int | None = None  # of the default of {threads}
+    is_durable: bool = False  # whether acknowledged writes outlast a kill of all servers
+    allows_stale_reads: bool = False  # whether a member may answer a get with an old value
 
     def uses(self, *names: str) -> bool:
         return any(name in names for name in placeholders(self.command))
@@ -85,7 +90,36 @@ def parse(table: dict[str, Any], path: Path) -> StoreDescription:
     command = _command(table.get("command"))
     files = _files(table.get("files", []), command)
     options = _options(table.get("options", []))
-    return StoreDescription(name, table["protocol"], command, files, path.parent, ready_secs, options=options)
+    return StoreDescription(
+        name,
+        table["protocol"],
+        command,
+        files,
+        path.parent,
+        ready_secs,
+        options=options,
+        replication=_replication(table, command),
+        is_durable=_switch(table, "durable"),
+        allows_stale_reads=_switch(table, "stale-reads"),
+    )
+
+
+def _switch(table: dict[str, Any], key: str) -> bool:
+    value = table.get(key, False)
+    if not isinstance(value, bool):
+        raise UsageError(f"{key} is {value!r}; allowed are true and false, without quotes")
+    return value
+
+
+def _replication(table: dict[str, Any], command: Sequence[str]) -> Replication | None:
+    if "members" not in table:
+        if used := [name for name in placeholders(command) if name in MEMBER_PLACEHOLDERS]:
+            raise UsageError(f"{{{used[0]}}} lists the members of a replicated store: add a line like members = 3")
+        return None
+    members = table["members"]
+    if type(members) is not int or not 1 <= members <= MEMBERS_MAX:
+        raise UsageError(f"members is {members!r}; allowed are whole numbers from 1 to {MEMBERS_MAX}")
+    return Replication(members)
 
 
 def _options(listed: object) -> tuple[str, ...]:
@@ -100,10 +134,11 @@ def _command(value: object) -> tuple[str, ...]:
     if not words or not isinstance(words, list) or not all(isinstance(word, str) for word in words):
         raise UsageError(f'command is {value or "missing"}; allowed are a text like "./server -listen {{host}}", and a list of texts')
     used = placeholders(words)
-    if unknown := [name for name in used if name not in PLACEHOLDERS]:
-        allowed = ", ".join(f"{{{name}}}" for name in PLACEHOLDERS)
+    known = (*PLACEHOLDERS, *MEMBER_PLACEHOLDERS)
+    if unknown := [name for name in used if name not in known]:
+        allowed = ", ".join(f"{{{name}}}" for name in known)
         raise UsageError(f"{{{unknown[0]}}} is no placeholder; allowed are {allowed}. Double the braces for plain text")
-    if not {"port", "host"} & set(used):
+    if not {"port", "host", "hosts"} & set(used):
         raise UsageError("the command must tell the server where to listen: add {host}, or {address} and {port}")
     return tuple(command_text.executable(words))
 

@@ -23,6 +23,7 @@ from bench.launcher.machines import scripts
 from bench.launcher.machines.shell import COPY_SECS, Shell
 from bench.launcher.machines.shell import unpack as unpack
 from bench.launcher.result_files.run_record import write_whole
+from plots.summary import Summary
 
 # No run is started with less free space than this: its files need far less.
 FREE_MIB_MIN = 64
@@ -117,12 +118,17 @@ def any_client(run_dir: Path) -> bool:
     return any(run_dir.glob("client-*/summary.json"))
 
 
+def read_summary(directory: Path) -> Summary:
+    """Empty if the directory has no summary.json that can be read."""
+    try:
+        return json.loads((directory / "summary.json").read_text(encoding="utf-8"))
+    except (OSError, ValueError):
+        return {}
+
+
 def is_invalid(directory: Path) -> bool:
     """Whether a directory has a summary with the verdict INVALID."""
-    try:
-        return json.loads((directory / "summary.json").read_text(encoding="utf-8")).get("verdict") == "INVALID"
-    except (OSError, ValueError):
-        return False
+    return read_summary(directory).get("verdict") == "INVALID"
 
 
 def merge(client: Path, run_dir: Path, *flags: str) -> int:

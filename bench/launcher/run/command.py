@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections.abc import Callable
 
@@ -11,6 +12,8 @@ from bench.launcher.common import installation, status_line
 from bench.launcher.common.errors import INTERRUPTED, LaunchError, as_launch_error
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say, warn
+from bench.launcher.deployments import kinds
+from bench.launcher.faults import user_namespace
 from bench.launcher.run import kubernetes, launch, preparation
 
 
@@ -30,9 +33,19 @@ def run(argv: list[str]) -> int:
         for host in preparation.find_hosts(config):
             say(host.login_and_port)
         return 0
+    if config.isolate and os.geteuid() != 0:
+        return run_in_user_namespace(config, argv)
     start = kubernetes.run if config.kubernetes else launch.run
     with status_line.shown({status_line.Step.BUILD: 1}):
         return start(config, repeatable(argv, config))
+
+
+def run_in_user_namespace(config: Config, argv: list[str]) -> int:
+    """Builds the programs and installs the plots' packages first, while the network can be reached."""
+    with status_line.shown({status_line.Step.BUILD: 1}):
+        preparation.prepare(kinds.choose(config))
+        cannot_draw = config.plots and not launch.find_python(config)
+    return user_namespace.run([*installation.launcher_command(), *argv, *(["--no-plots"] if cannot_draw else [])])
 
 
 def execute(argv: list[str], on_error: Callable[[LaunchError], None] = lambda _: None) -> int:

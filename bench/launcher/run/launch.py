@@ -25,6 +25,7 @@ from bench.launcher.deployments.placement import Placement
 from bench.launcher.deployments.servers import Servers
 from bench.launcher.faults import event_impact, events, node_links
 from bench.launcher.faults.connections import Connections
+from bench.launcher.faults.event_lines import outage_lines
 from bench.launcher.faults.event_runner import Links
 from bench.launcher.faults.isolation import isolated, place
 from bench.launcher.machines import causes, certificates, preflight, scripts, temp_directory
@@ -237,7 +238,7 @@ def prepared_session(
         plan = make_plan(deployment, sites, ports, barrier_port)
         if changes_nodes(config):
             hosts = (*plan.hosts, *(endpoint(site.address, 0) for site in sites[servers:]))
-            connections = Connections(hosts, deployment.has_peer_ports, barrier_port)
+            connections = Connections(hosts, deployment.has_peer_ports, barrier_port, plan.peers)
             changeable = node_links.changeable(shells[: linked(config, servers)], connections, config.events)
             links = undone_at_the_end.enter_context(changeable)
         yield Session(deployment, Servers(plan, shells, sites, Supervisor(record.run_dir), record), links)
@@ -338,6 +339,9 @@ def keep_events(record: Record) -> None:
     if not record.outcomes:
         return
     event_impact.add_effects(event_impact.read_throughput(record.run_dir / "throughput.csv"), record.outcomes)
+    event_impact.add_outages(results.read_summary(record.run_dir), record.outcomes)
+    for line in outage_lines(record.outcomes):
+        say(line)
     try:
         write_whole(record.run_dir / "events.csv", events.table(record.outcomes))
         results.add_to_summary(record.run_dir, "events", list(map(events.row, record.outcomes)))

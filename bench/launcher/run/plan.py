@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bench.launcher.command_line.flags import fault_flags
 from bench.launcher.deployments.deployment import Deployment
 from bench.launcher.faults.events import added
 from bench.launcher.machines.certificates import client_access
@@ -24,7 +25,7 @@ def make_plan(deployment: Deployment, sites: list[Site], ports: list[int], barri
     hosts = tuple(endpoint(site.address, port) for site, port in zip(server_sites, ports, strict=True))
     founders = len(hosts) - added(deployment.config.events)
     given = deployment.config.client_args
-    to_servers = deployment.client_flags(server_sites, hosts[:founders])
+    to_servers = [*deployment.client_flags(server_sites, hosts[:founders]), *fault_flags(deployment.config)]
     clients = []
     for index, site in enumerate(client_sites):
         command = [*site.wrapper, site.binary, *given, *thread_flags(site, given), *to_servers]

@@ -112,4 +112,6 @@ def with_flags(deployment: Deployment, programs: Path, servers: int, clients: in
     client = programs / CLIENT_BINARY
     unknown_flags.check(client, assigned.checked_client_flags)
     settings = queries.client_settings(client, assigned.checked_client_flags)
-    return replace(assigned, config=replace(assigned.config, client_settings=settings))
+    has_faults_or_members = bool(assigned.config.events) or assigned.has_members
+    takes_faults = has_faults_or_members and queries.takes(client, (flags.FAULT_SECS, "0..1"))
+    return replace(assigned, config=replace(assigned.config, client_settings=settings, takes_faults=takes_faults))

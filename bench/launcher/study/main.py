@@ -11,6 +11,7 @@ from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import run_shown, say
 from bench.launcher.programs import tools
 from bench.launcher.study.analysis.report import complain, report
+from bench.launcher.study.check_study.check import Check
 from bench.launcher.study.cluster_studies import idle
 from bench.launcher.study.cluster_studies.replication_cost import ReplicationCost
 from bench.launcher.study.compare_study.compare import Compare
@@ -33,7 +34,7 @@ from bench.launcher.study.stores_study.stores import Stores
 # A released name.
 LAUNCHER = installation.LAUNCHER
 # The studies without a grid. Each reads its own command line.
-OWN_FLAGS = {study.name: study.main for study in (Compare, Stores, Knee, ReplicationCost)} | {"idle": idle.main}
+OWN_FLAGS = {study.name: study.main for study in (Check, Compare, Stores, Knee, ReplicationCost)} | {"idle": idle.main}
 
 
 def main(argv: list[str]) -> int:

@@ -21,7 +21,7 @@ LAUNCHER = CHECKOUT / "bench/launcher"
 FOLDERS = (
     "common", "programs", "machines", "supervision", "faults", "other_stores", "command_line", "result_files",
     "deployments", "run", "study/analysis", "study/engine", "study/grid_studies", "study/compare_study",
-    "study/knee_study", "study/stores_study", "study/cluster_studies", "study", ".",
+    "study/knee_study", "study/stores_study", "study/cluster_studies", "study/check_study", "study", ".",
 )  # fmt: skip
 SOURCES = [path for path in LAUNCHER.rglob("*.py") if "tests" not in path.relative_to(LAUNCHER).parts]
 

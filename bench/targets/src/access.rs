@@ -1,5 +1,7 @@
 //! Connects to a store, and to what is left of it after it has lost a server.
 
+mod members;
+
 use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -7,12 +9,14 @@ use std::time::Duration;
 use batchkv_security::Credentials;
 use tokio::net::TcpStream;
 use tokio::sync::OnceCell;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use self::members::HostChoice;
 use crate::endpoint::Endpoint;
 use crate::options::{MINIMAL, Options};
 use crate::relay::{Opener, StoreConnection};
 use crate::run_settings::RunSettings;
+use crate::single_commands::SingleCommands;
 use crate::store::{Fault, PROBE_ATTEMPTS, Received, StoreProtocol, StoreStream, StreamSettings};
 
 /// Time for a connection to the store and its login. The driver waits for a hello a little longer.
@@ -25,6 +29,8 @@ pub const FAILOVER_TIME: Duration = Duration::from_secs(60);
 pub(crate) const REOPEN_PAUSE: Duration = Duration::from_millis(50);
 /// Pause between two questions whether another server leads.
 const WATCH_PAUSE: Duration = Duration::from_millis(500);
+/// Time for each further sentinel to tell its view, once one has answered.
+const SENTINEL_TIME: Duration = Duration::from_millis(250);
 
 /// The address of a store, and what it takes to use it.
 pub(crate) struct StoreAccess {
@@ -37,6 +43,7 @@ pub(crate) struct StoreAccess {
     missing: OnceCell<Arc<[&'static str]>>,
     /// The first server that has answered.
     known_host: OnceLock<String>,
+    choice: HostChoice,
 }
 
 impl StoreAccess {
@@ -51,6 +58,7 @@ impl StoreAccess {
             credentials,
             missing: OnceCell::new(),
             known_host: OnceLock::new(),
+            choice: HostChoice::default(),
         }
     }
 
@@ -93,25 +101,29 @@ impl StoreAccess {
         Ok(all)
     }
 
-    /// The same after a server was lost, as soon as the store is ready.
-    pub(crate) async fn reopen<P: StoreProtocol>(&self) -> Result<Vec<StoreConnection<P>>, Fault> {
-        let mut last = Fault::new("");
-        let opening = async {
-            loop {
-                match self.open().await {
-                    Ok(stores) => return stores,
-                    Err(fault) => last = fault,
-                }
-                sleep(REOPEN_PAUSE).await;
+    /// The same after the server at `lost` has failed, as soon as the store is ready.
+    pub(crate) async fn reopen<P: StoreProtocol>(
+        &self,
+        lost: &str,
+    ) -> Result<Vec<StoreConnection<P>>, Fault> {
+        let deadline = Instant::now() + FAILOVER_TIME;
+        let mut lost = lost;
+        let last = loop {
+            if let Err(fault) = self.leave::<P>(lost, deadline).await {
+                break fault;
+            }
+            lost = self.chosen_host();
+            match timeout_at(deadline, self.open()).await {
+                Ok(Ok(stores)) => return Ok(stores),
+                Ok(Err(fault)) if Instant::now() + 2 * REOPEN_PAUSE > deadline => break fault,
+                Ok(Err(_)) => sleep(REOPEN_PAUSE).await,
+                Err(_) => break Fault::new("no server answers"),
             }
         };
-        let opened = timeout(FAILOVER_TIME, opening).await;
-        opened.map_err(|_| {
-            let secs = FAILOVER_TIME.as_secs();
-            Fault::new(format!(
-                "it lost a server, and did not fail over within {secs} s: {last}"
-            ))
-        })
+        let secs = FAILOVER_TIME.as_secs();
+        Err(Fault::new(format!(
+            "it lost a server, and did not fail over within {secs} s: {last}"
+        )))
     }
 
     /// Completes when the store no longer names one of these servers: one that hangs or is cut off closes no connection.
@@ -127,23 +139,74 @@ impl StoreAccess {
         }
     }
 
-    /// Connects to the first server of the address that answers.
+    /// Connects to the chosen member, or else to the first server of the address that answers, from the chosen one on.
     async fn open_first<P: StoreProtocol>(&self) -> Result<StoreConnection<P>, Fault> {
         let protocol = P::new(&self.options.effective()).map_err(Fault::new)?;
+        if self.run().has_members {
+            return self.open_probed(&protocol, self.chosen_host()).await;
+        }
+        let (earlier, later) = self.endpoint.hosts.split_at(self.chosen_index());
+        let mut hosts = later.iter().chain(earlier);
         let mut opened = Err(Fault::new("its address is empty"));
-        for host in &self.endpoint.hosts {
-            let missing = self
-                .missing
-                .get_or_try_init(|| self.find_missing(&protocol, host));
-            opened = match missing.await {
-                Ok(_) => self.open_server(protocol.clone(), host).await,
-                Err(fault) => Err(fault),
-            };
-            if opened.is_ok() {
-                break;
+        while opened.is_err()
+            && let Some(host) = hosts.next()
+        {
+            opened = self.open_probed(&protocol, host).await;
+        }
+        let mut newest = opened?;
+        if newest.protocol.sentinel_epoch().is_none() {
+            return Ok(newest);
+        }
+        for host in hosts {
+            if let Ok(Ok(other)) = timeout(SENTINEL_TIME, self.open_probed(&protocol, host)).await
+                && other.protocol.sentinel_epoch() > newest.protocol.sentinel_epoch()
+            {
+                newest = other;
             }
         }
+        Ok(newest)
+    }
+
+    /// Connects to one server. The first connection also finds the optional commands.
+    async fn open_probed<P: StoreProtocol>(
+        &self,
+        protocol: &P,
+        host: &str,
+    ) -> Result<StoreConnection<P>, Fault> {
+        let missing = || self.find_missing(protocol, host);
+        self.missing.get_or_try_init(missing).await?;
+        self.open_server(protocol.clone(), host).await
+    }
+
+    /// Connects to this very server, for single operations with the plainest commands.
+    pub(crate) async fn single<P: StoreProtocol>(
+        &self,
+        host: &str,
+    ) -> Result<SingleCommands<P>, Fault> {
+        let plain = P::of_contract().map_or_else(|| P::new(&[]), Ok);
+        let mut protocol = plain.map_err(Fault::new)?;
+        let mut stream = self.connect(host).await?;
+        if !self.endpoint.is_bare() {
+            protocol.open(&self.endpoint, &mut stream).await?;
+        }
+        Ok(SingleCommands { protocol, stream })
+    }
+
+    /// Whether a bare connection to the chosen server reaches the records.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.endpoint.is_direct() || self.run().has_members
+    }
+
+    /// See [`Target::await_write`](crate::Target::await_write).
+    pub(crate) async fn await_write<P: StoreProtocol>(&self, limit: Duration) -> Result<(), Fault> {
+        if self.is_direct() {
+            return self.search::<P>(self.chosen_index(), limit).await.map(drop);
+        }
+        // A primary that sentinels name is opened only if it takes writes.
+        let opened = timeout(limit, self.reopen::<P>("")).await;
         opened
+            .unwrap_or_else(|_| Err(Fault::new("it has no primary that takes writes")))
+            .map(drop)
     }
 
     /// Tries each optional command. Whatever a server does instead of answering one, it must then answer a get again.
@@ -274,6 +337,10 @@ impl StoreAccess {
 }
 
 impl<P: StoreProtocol> Opener<P> for StoreAccess {
+    async fn open_other_member(&self, left: &str) -> Result<StoreConnection<P>, Fault> {
+        Ok(self.reopen(left).await?.swap_remove(0))
+    }
+
     async fn open_server(&self, protocol: P, host: &str) -> Result<StoreConnection<P>, Fault> {
         let begin = |mut stream| {
             let mut protocol = protocol.clone();

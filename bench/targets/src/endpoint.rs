@@ -16,10 +16,12 @@ pub(crate) struct Endpoint {
 impl Endpoint {
     /// Whether the address is one server, without a login or a database.
     pub(crate) fn is_direct(&self) -> bool {
-        self.hosts.len() == 1
-            && self.user.is_none()
-            && self.password.is_none()
-            && self.database.is_none()
+        self.hosts.len() == 1 && self.is_bare()
+    }
+
+    /// Whether a connection needs neither a login nor a database.
+    pub(crate) fn is_bare(&self) -> bool {
+        self.user.is_none() && self.password.is_none() && self.database.is_none()
     }
 
     /// Whether the store can go on after the loss of a server: that returns, or the address has several.

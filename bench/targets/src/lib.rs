@@ -10,8 +10,10 @@
 //! - `relay`: translates operations and answers, and moves the bytes. It follows a store that moves its keys.
 //! - `regrouping`: sorts operations for multi-key commands. `held_answers` keeps the answers until their turn.
 //! - `address`: `redis://127.0.0.1:6379`. `access` connects to its `endpoint`, again after a failover, and finds
-//!   out which optional commands the store takes.
+//!   out which optional commands the store takes. It also chooses among the members of a replicated store.
+//! - `fault_plan`: the times at which a silent member is left. `single_commands` serves probes, and the readers of members.
 //! - `contract`: tries the rules that a store must keep, and explains a breach. `options` lift some of these rules.
+//!   `features` finds the optional parts that a store lacks.
 //! - `store`: what the file of a store provides. `stores` has these files, and their list.
 //!   `text` has what their protocols share, and `traffic` counts their bytes.
 //!
@@ -24,6 +26,8 @@ pub mod address;
 mod contract;
 mod control_frames;
 mod endpoint;
+mod fault_plan;
+mod features;
 mod held_answers;
 mod options;
 mod pipe;
@@ -31,6 +35,7 @@ mod regrouping;
 mod relay;
 mod run_settings;
 mod session;
+mod single_commands;
 mod store;
 mod stores;
 pub mod target;
@@ -44,6 +49,12 @@ pub use address::StoreAddress;
 #[doc(hidden)]
 pub use contract::{Diagnosis, Occasion};
 #[doc(hidden)]
+pub use fault_plan::{FaultPlan, RECOVERY_TIME, SILENCE_LIMIT};
+#[doc(hidden)]
+pub use pipe::MemberInUse;
+#[doc(hidden)]
 pub use run_settings::RunSettings;
+#[doc(hidden)]
+pub use single_commands::{MemberConnection, SingleAnswer};
 pub use store::Fault;
 pub use target::Target;

@@ -19,6 +19,8 @@ pub(crate) type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub(crate) struct PipeBuffers {
     pub(crate) requests: ReceiveBuffer,
     pub(crate) answers: SendBuffer,
+    /// The number of the member that has given the latest answers.
+    pub(crate) member: Option<u16>,
 }
 
 impl PipeBuffers {
@@ -34,6 +36,18 @@ pub(crate) struct DriverLink(Arc<Mutex<PipeBuffers>>);
 impl DriverLink {
     pub(crate) fn lock(&self) -> MutexGuard<'_, PipeBuffers> {
         self.0.lock().expect("a panic of the relay ends its pipe")
+    }
+}
+
+/// Tells the driver which member a relay uses.
+#[derive(Debug, Clone)]
+pub struct MemberInUse(DriverLink);
+
+impl MemberInUse {
+    /// The member's number; `None` if the store has no members.
+    #[must_use]
+    pub fn number(&self) -> Option<u16> {
+        self.0.lock().member
     }
 }
 
@@ -53,6 +67,10 @@ impl Pipe {
             buffers,
             waiting_writer: None,
         }
+    }
+
+    pub(crate) fn member_in_use(&self) -> MemberInUse {
+        MemberInUse(self.buffers.clone())
     }
 }
 

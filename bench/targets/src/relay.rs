@@ -7,6 +7,7 @@
 mod redirects;
 mod sent_frames;
 mod serial_queue;
+mod silence;
 mod store_connection;
 #[cfg(test)]
 mod tests;
@@ -75,7 +76,7 @@ pub(crate) struct Relay<'a, P> {
     router: P,
     /// First those to the servers of `router`, in their order.
     stores: Vec<StoreConnection<P>>,
-    /// If the store redirects: which connection answers each operation, in order, and the frames of these operations.
+    /// If the relay keeps operations: which connection answers each operation, in order, and the frames of these operations.
     order: VecDeque<u16>,
     sent: SentFrames,
     /// In the order of their operations.
@@ -100,7 +101,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
         stores: Vec<StoreConnection<P>>,
         last_refusal: &'a LastRefusal,
     ) -> Self {
-        Self {
+        let relay = Self {
             driver,
             router: stores[0].protocol.clone(),
             stores,
@@ -114,7 +115,9 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             abandoned: 0,
             progress_at: Instant::now(),
             last_refusal,
-        }
+        };
+        relay.tell_member();
+        relay
     }
 
     /// Serves the driver until the next pause.
@@ -123,6 +126,28 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     /// When the store fails or answers wrongly.
     pub(crate) async fn run(&mut self) -> Result<Pause, Fault> {
         poll_fn(|context| self.advance(context)).await
+    }
+
+    /// The address of the first connection.
+    pub(crate) fn host(&self) -> &str {
+        &self.stores[0].stream.host
+    }
+
+    /// See [`StoreProtocol::changes_members`].
+    pub(crate) fn changes_members(&self) -> bool {
+        self.stores[0].changes_members
+    }
+
+    /// Whether the operations are kept until their answers, because the store may send them to another server.
+    fn keeps_operations(&self) -> bool {
+        self.redirects() || self.changes_members()
+    }
+
+    fn tell_member(&self) {
+        let members = &self.stores[0].stream.settings.run.members;
+        let number = members.iter().position(|host| host == self.host());
+        let number = number.filter(|_| self.stores.len() == 1);
+        self.driver.lock().member = number.map(|number| number as u16);
     }
 
     /// The servers that the store has named.
@@ -167,7 +192,11 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     /// sent again, since a write that takes effect twice can undo a later one.
     /// It closes the connections, because a store may serve only one at a time.
     pub(crate) fn leave_unsettled(&mut self, cause: &Fault) {
-        if !self.is_idle() {
+        self.note_refusals();
+        if cause.is_error_reply {
+            let has_error_replies = &self.last_refusal.has_error_replies;
+            has_error_replies.store(true, Ordering::Relaxed);
+        } else if !self.is_idle() {
             *self.last_refusal.lock() = Some(cause.to_string());
             self.last_refusal.has_losses.store(true, Ordering::Relaxed);
         }
@@ -210,6 +239,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     pub(crate) fn resume(&mut self, stores: Vec<StoreConnection<P>>) {
         self.router = stores[0].protocol.clone();
         self.stores = stores;
+        self.tell_member();
     }
 
     fn advance(&mut self, context: &mut Context<'_>) -> Poll<Result<Pause, Fault>> {
@@ -243,7 +273,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             Kind::Request => {
                 let frame = RequestFrame::parse(body)?;
                 let mut cursor = frame.cursor();
-                let redirects = self.router.redirects();
+                let redirects = self.keeps_operations();
                 let earlier = self.order.len();
                 if redirects && earlier == 0 {
                     self.progress_at = Instant::now();
@@ -394,7 +424,8 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                 }
                 group.next.operation += 1;
                 if !redirects && group.next.operation < group.operations {
-                    copy_values(&mut stores[0], group, &mut frame, counters);
+                    let values = copy_values(&mut stores[0], group, &mut frame, counters);
+                    order.drain(..values.min(order.len()));
                 }
                 if group.next.operation == group.operations {
                     is_last = group.is_last;
@@ -415,13 +446,14 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
 }
 
 /// Answers the group's next operations, as far as they have values that fit the frame. The frame has the answer before them.
+/// Returns their number.
 #[inline(never)]
 fn copy_values<P: StoreProtocol>(
     store: &mut StoreConnection<P>,
     group: &mut Group,
     frame: &mut AnswerWriter<'_>,
     counters: &mut Counters,
-) {
+) -> usize {
     let mut next = group.next;
     store.take_values(
         #[inline(always)]
@@ -440,6 +472,7 @@ fn copy_values<P: StoreProtocol>(
     counters.gets += values;
     counters.hits += values;
     group.next = next;
+    values as usize
 }
 
 /// The next reply of the store whose turn it is; `None` if it is incomplete. Without an `order` there is one store.

@@ -2,6 +2,8 @@
 
 use batchkv_protocol::PartitionMap;
 
+use crate::fault_plan::FaultPlan;
+
 /// The shards of a run, and the commands that it needs.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -14,7 +16,9 @@ pub struct RunSettings {
     pub machines: Vec<u64>,
     /// Whether the store must take deletes.
     pub has_deletes: bool,
-    /// Whether it must take conditional puts.
+    /// Whether the puts have a time to live.
+    pub has_expiry: bool,
+    /// Whether the store must take conditional puts.
     pub has_conditional_puts: bool,
     /// The run writes no record, so no probe may write one.
     pub only_reads: bool,
@@ -22,12 +26,20 @@ pub struct RunSettings {
     pub overwrites: bool,
     /// The start of all keys of the run, and of the probes' keys.
     pub key_prefix: String,
+    /// The length of the run's longest key.
+    pub key_bytes_max: usize,
     /// The length of the run's longest value.
     pub value_bytes_max: usize,
     /// Whether the client has only one connection for its operations.
     pub has_one_connection: bool,
     /// Whether the run has further clients.
     pub has_other_clients: bool,
+    /// The addresses of the servers that all hold the same records, in the order of their numbers.
+    pub members: Vec<String>,
+    /// Whether the address lists the members of a store that the launcher has started, and not their sentinels.
+    pub has_members: bool,
+    /// Present in a run with events.
+    pub faults: Option<FaultPlan>,
 }
 
 impl RunSettings {

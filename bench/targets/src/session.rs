@@ -9,13 +9,15 @@ use batchkv_protocol::control::FEATURE_STATUS;
 use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, PartitionMap, Status};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::access::{REOPEN_PAUSE, StoreAccess};
+use crate::access::{FAILOVER_TIME, REOPEN_PAUSE, StoreAccess};
 use crate::pipe::DriverLink;
 use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
 
 /// Time for the operations under way at a redirect. The driver waits a little longer for an answer.
 const REDIRECT_TIME: Duration = Duration::from_secs(20);
+/// The same for operations that a member has refused. A search that fails ends earlier, and says more.
+const RESEND_TIME: Duration = FAILOVER_TIME.saturating_add(Duration::from_secs(2));
 /// Time for a server that the store no longer names to give its last replies.
 const LEAVE_TIME: Duration = Duration::from_secs(2);
 /// If it has held up all answers for this long, it hangs and gets no more time.
@@ -82,7 +84,7 @@ pub(crate) async fn check<P: StoreProtocol>(
             "it names the servers of its keys itself, so it is no independent shard: leave out --shards",
         ));
     }
-    if !has_named_servers && target.access.endpoint.hosts.len() > 1 {
+    if !has_named_servers && !target.access.is_direct() && target.access.endpoint.hosts.len() > 1 {
         warnings.push(format!(
             "All operations go to {host}; the other addresses serve only a failover. If the servers are independent, --shards \
              spreads the keys over them."
@@ -132,11 +134,9 @@ async fn relay<P: StoreProtocol>(
     let access = &target.access;
     let mut fruitless_connections = 0;
     loop {
-        let has_named_servers = !relay.servers().is_empty();
         let answered = relay.answered();
         let connected = Instant::now();
         let Err(fault) = relay_until_pause(target, &mut relay).await else {
-            target.has_moved_keys.store(true, Ordering::Relaxed);
             continue;
         };
         let is_loss = fault.is_loss;
@@ -144,8 +144,8 @@ async fn relay<P: StoreProtocol>(
         let fails_over = access.endpoint.fails_over();
         let was_idle = relay.is_idle();
         let has_answered = relay.answered() > answered;
-        // After a failover, sentinels may name a dead server for a while.
-        if has_answered || (fails_over && has_named_servers) {
+        // During a failover, all servers may fail operations for a while.
+        if has_answered || fails_over {
             fruitless_connections = 0;
         } else if !was_idle {
             fruitless_connections += 1;
@@ -153,13 +153,16 @@ async fn relay<P: StoreProtocol>(
         if !is_loss || fruitless_connections == FRUITLESS_CONNECTIONS_MAX {
             return Err(fault);
         }
+        let lost = relay.host().to_owned();
         relay.leave_unsettled(&fault);
         if !has_answered {
             // Without a pause, a store that closes each connection at once would make this loop spin.
             sleep_until(connected + REOPEN_PAUSE).await;
         }
         if fails_over {
-            relay.resume(access.reopen().await?);
+            // A healthy member may close an idle connection, and keeps the client.
+            let lost = if was_idle { "" } else { &lost };
+            relay.resume(access.reopen(lost).await?);
             continue;
         }
         // The user needs the first fault, which has also caused a failure to connect again.
@@ -176,6 +179,9 @@ async fn relay_until_pause<P: StoreProtocol>(
 ) -> Result<(), Fault> {
     let access = &target.access;
     let servers = relay.servers().to_vec();
+    if relay.changes_members() {
+        return relay_to_member(access, relay).await;
+    }
     let (pause, mut newer) = tokio::select! {
         pause = relay.run() => (pause?, None),
         newer = access.moved::<P>(&servers), if access.endpoint.fails_over() && !servers.is_empty() => (Pause::ServerLeft, Some(newer)),
@@ -207,7 +213,23 @@ async fn relay_until_pause<P: StoreProtocol>(
             }
         }
     }
+    target.has_moved_keys.store(true, Ordering::Relaxed);
     Ok(())
+}
+
+/// Relays operations until the member refuses one for its role, and then takes the refused ones to another member.
+async fn relay_to_member<P: StoreProtocol>(
+    access: &StoreAccess,
+    relay: &mut Relay<'_, P>,
+) -> Result<(), Fault> {
+    relay.run_on_member(|| access.chosen_host()).await?;
+    let followed = timeout(RESEND_TIME, relay.follow(access, None)).await;
+    followed.unwrap_or_else(|_| {
+        let secs = FAILOVER_TIME.as_secs();
+        Err(Fault::new(format!(
+            "its members have refused an operation for {secs} s, although they acknowledge other writes"
+        )))
+    })
 }
 
 async fn send_status<P: StoreProtocol>(
@@ -255,7 +277,7 @@ async fn status<P: StoreProtocol>(
         let commands = first.stream.missing.join(", ");
         sum.settings.push(("missing commands".into(), commands));
     }
-    if target.has_moved_keys.load(Ordering::Relaxed) {
+    if target.has_moved_keys.load(Ordering::Relaxed) || target.access.has_changed_host() {
         sum.counters = Counters::default();
     }
     if let Some(removed) = sum.removed {

@@ -43,6 +43,8 @@ pub struct Fault {
     is_breach: bool,
     /// Whether the store wants a login that the address lacks, or refuses the given one.
     pub(crate) is_of_login: bool,
+    /// Whether the client leaves a member because of an error reply. The protocol has the words of that reply.
+    pub(crate) is_error_reply: bool,
 }
 
 impl Fault {
@@ -73,6 +75,7 @@ impl Fault {
             is_hang_up: false,
             is_breach: false,
             is_of_login: false,
+            is_error_reply: false,
         }
     }
 
@@ -82,6 +85,13 @@ impl Fault {
             is_loss: true,
             is_hang_up: true,
             ..Self::new(text)
+        }
+    }
+
+    pub(crate) fn error_reply() -> Self {
+        Self {
+            is_error_reply: true,
+            ..Self::lost("the member has answered with an error")
         }
     }
 
@@ -125,13 +135,13 @@ pub(crate) enum Reply<'a> {
     Nothing,
     /// The store has confirmed all answers before. Only protocols that [confirm](StoreProtocol::confirms) send this.
     Confirmed,
-    /// The next operation was not executed, and another server has its key. Only protocols that
-    /// [redirect](StoreProtocol::redirects) send this.
+    /// The next operation was not executed, and another server must get it. Only members, and protocols that
+    /// [redirect](StoreProtocol::redirects), send this.
     Redirected,
 }
 
 /// The server that has the key of an operation.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Redirect {
     /// `host:port`.
     pub(crate) host: String,
@@ -260,6 +270,11 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
         &[]
     }
 
+    /// Present if this server is a sentinel: the epoch of its view. A sentinel that is cut off keeps an old one.
+    fn sentinel_epoch(&self) -> Option<u64> {
+        None
+    }
+
     /// The index in [`servers`](Self::servers) of the server that holds `key`.
     fn server_of(&self, _key: &[u8]) -> usize {
         0
@@ -284,6 +299,11 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
         _store: &mut StoreStream,
     ) -> impl Future<Output = Result<(), Fault>> + Send {
         async { Ok(()) }
+    }
+
+    /// Whether a refused operation may go to another member. The protocol then refuses it with `Refusal::NoLeader`.
+    fn changes_members(&self, run: &RunSettings) -> bool {
+        run.has_members && self.servers().is_empty() && !self.confirms()
     }
 
     /// Whether answers must wait for [`Reply::Confirmed`].
@@ -338,6 +358,8 @@ pub(crate) struct Received {
     end: usize,
     /// Whether the connection has ended.
     pub(crate) is_lost: bool,
+    /// The number of reads that have brought bytes.
+    pub(crate) reads: u64,
 }
 
 impl Received {
@@ -347,7 +369,7 @@ impl Received {
             bytes: bytes.to_vec(),
             start: 0,
             end: bytes.len(),
-            is_lost: false,
+            ..Self::default()
         }
     }
 
@@ -409,6 +431,7 @@ impl Received {
             count => {
                 traffic::count_received(count);
                 self.end += count;
+                self.reads += 1;
                 Poll::Ready(Ok(()))
             }
         }

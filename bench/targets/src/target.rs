@@ -15,9 +15,10 @@ use crate::access::StoreAccess;
 use crate::address::StoreAddress;
 use crate::contract::{Diagnosis, Occasion};
 use crate::options::Options;
-use crate::pipe::Pipe;
+use crate::pipe::{MemberInUse, Pipe};
 use crate::run_settings::RunSettings;
 use crate::session::TargetState;
+use crate::single_commands::MemberConnection;
 use crate::store::Fault;
 
 /// The option that says which name the store's certificate has.
@@ -122,6 +123,60 @@ impl Target {
         (self.address.kind.try_contract)(Arc::clone(&self.state), occasion, id, warn).await
     }
 
+    /// The first feature that the run needs and the store lacks, with its evidence.
+    #[doc(hidden)]
+    pub async fn first_unsupported(&self) -> Option<String> {
+        (self.address.kind.first_unsupported)(Arc::clone(&self.state)).await
+    }
+
+    /// The addresses of the servers that all hold the same records, in the order of their numbers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn members(&self) -> &[String] {
+        &self.state.access.run().members
+    }
+
+    /// Whether the client itself chooses among the members, and leaves a silent one during a planned fault.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn chooses_member(&self) -> bool {
+        self.state.access.run().has_members
+    }
+
+    /// Before the run: chooses a member that acknowledges a write, if possible the first of the address.
+    ///
+    /// # Errors
+    /// When no member does within `limit`. The text has each member's reason.
+    #[doc(hidden)]
+    pub async fn choose_member(&self, limit: Duration) -> Result<(), Fault> {
+        (self.address.kind.choose_member)(Arc::clone(&self.state), limit).await
+    }
+
+    /// Waits until the store acknowledges a write. Use it only on a store that the launcher has started.
+    ///
+    /// # Errors
+    /// When the store does not within `limit`.
+    #[doc(hidden)]
+    pub async fn await_write(&self, limit: Duration) -> Result<(), Fault> {
+        (self.address.kind.await_write)(Arc::clone(&self.state), limit).await
+    }
+
+    /// Connects to the member at `host`, whatever its role is.
+    ///
+    /// # Errors
+    /// When the member accepts no connection, or no login.
+    #[doc(hidden)]
+    pub async fn connect_member(&self, host: &str) -> Result<MemberConnection, Fault> {
+        (self.address.kind.connect_member)(Arc::clone(&self.state), host.to_owned()).await
+    }
+
+    /// Whether a connection has ended with unanswered operations.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_hang_ups(&self) -> bool {
+        self.state.last_refusal.has_losses.load(Ordering::Relaxed)
+    }
+
     /// The number of connections that the store has closed while they were idle, and that were opened again.
     #[doc(hidden)]
     #[must_use]
@@ -133,7 +188,7 @@ impl Target {
     #[doc(hidden)]
     #[must_use]
     pub fn has_unknown_outcomes(&self) -> bool {
-        self.has_error_replies() || self.state.last_refusal.has_losses.load(Ordering::Relaxed)
+        self.has_error_replies() || self.has_hang_ups()
     }
 
     /// Whether an operation has an unknown outcome because the store has answered it with an error.
@@ -177,7 +232,23 @@ impl Target {
         &self,
         client_id: [u8; 16],
     ) -> impl AsyncRead + AsyncWrite + Send + Unpin + use<> {
-        Pipe::new(|driver| (self.address.kind.serve)(Arc::clone(&self.state), driver, client_id))
+        self.connect_observed(client_id).0
+    }
+
+    /// As [`connect`](Self::connect), with the member that gives the pipe's answers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn connect_observed(
+        &self,
+        client_id: [u8; 16],
+    ) -> (
+        impl AsyncRead + AsyncWrite + Send + Unpin + use<>,
+        MemberInUse,
+    ) {
+        let serve = self.address.kind.serve;
+        let pipe = Pipe::new(|driver| serve(Arc::clone(&self.state), driver, client_id));
+        let member = pipe.member_in_use();
+        (pipe, member)
     }
 
     /// Listens on a free port of the loopback interface. This runtime serves there the client `client_id`, as a server of

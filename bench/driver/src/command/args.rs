@@ -10,7 +10,7 @@ use batchkv_cli::value_parsers::{bytes, count, millis, number, whole_seconds};
 use batchkv_client::Reads;
 use batchkv_protocol::Ack;
 use batchkv_protocol::limits::{OPERATIONS_PER_REQUEST_MAX, REQUESTS_UNANSWERED_MAX, SERVERS_MAX};
-use batchkv_targets::StoreAddress;
+use batchkv_targets::{FaultPlan, StoreAddress};
 use batchkv_workload::sizes::VALUE_BYTES_MAX;
 use batchkv_workload::spec::RECORDS_MAX;
 use batchkv_workload::{ChooserName, KeyStyle, Mix, Options, SpecError, ValueSizes, Workload};
@@ -97,6 +97,9 @@ pub(crate) struct RunStoreArgs {
     /// Removed at the input's end, because the launcher may be gone then
     #[arg(long, value_name = "DIR")]
     pub(crate) scratch: PathBuf,
+    /// The server is a member of a replicated store. It is ready once it listens, because it may need the others to answer
+    #[arg(long)]
+    pub(crate) member: bool,
     /// The store's program and its arguments
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
@@ -186,6 +189,18 @@ pub(crate) struct RunArgs {
     /// From the launcher: the shards that it restarts. The client waits for them, and their unanswered operations are no fault
     #[arg(long, hide = true, value_delimiter = ',')]
     pub(crate) restarted_shards: Vec<usize>,
+    /// From the launcher: the addresses of a replicated store's members, in the order of their numbers
+    #[arg(long, hide = true, value_delimiter = ',')]
+    pub(crate) store_members: Vec<String>,
+    /// From the launcher: those members may give their readers old values
+    #[arg(long, hide = true)]
+    pub(crate) stale_members: bool,
+    /// From the launcher: the seconds of the measured window in which it disturbs the servers
+    #[arg(long, hide = true)]
+    pub(crate) fault_secs: Option<FaultPlan>,
+    /// From the study check: ends at once if the store lacks a feature that the run needs
+    #[arg(long, hide = true)]
+    pub(crate) only_if_supported: bool,
     /// From the launcher: the name in the store's description
     #[arg(long, hide = true)]
     pub(crate) store_name: Option<String>,

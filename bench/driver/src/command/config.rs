@@ -12,8 +12,9 @@ use batchkv_cli::credentials::credentials;
 use batchkv_cli::listen_address::address;
 use batchkv_client::Credentials;
 use batchkv_security::AccessControl;
-use batchkv_targets::Target;
-use batchkv_workload::{Kind, Options, Spec, SpecError, WatchList, WorkerPosition};
+use batchkv_targets::{FaultPlan, Target};
+use batchkv_workload::watchlist::hottest;
+use batchkv_workload::{Inserts, Kind, Options, Spec, SpecError, WatchList, WorkerPosition};
 
 use crate::command::address::ClientPosition;
 use crate::command::args::RunArgs;
@@ -23,10 +24,13 @@ use crate::command::consistency_levels::ConsistencyLevels;
 use crate::command::load_size::{LoadOrigin, LoadSize, Reduction, batch_size_min};
 use crate::command::offered_load::OfferedLoad;
 use crate::command::targets;
+use crate::history::unsettled_loads::UnsettledLoads;
 use crate::terminal::{counted, grouped};
 
 /// The number of records in the closing part of a run that checks histories.
 const CLOSING_RECORDS: usize = 16;
+/// The number of records that the members' readers ask for.
+const MEMBER_RECORDS: usize = 4;
 
 /// Whether a run overwrites values that no benchmark wrote.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +55,15 @@ pub(crate) struct Config {
     pub(crate) reconnects: bool,
     /// Present if the launcher has started the store for this run: the bytes of memory of each known machine, by its id.
     pub(crate) started_store: Option<BTreeMap<u64, u64>>,
+    /// Whether the run first makes sure that the store has the features that it needs.
+    pub(crate) only_if_supported: bool,
+    /// Present in a run with events.
+    pub(crate) faults: Option<FaultPlan>,
+    /// The records that a reader asks each member for. Empty if the run has no such readers, whatever the store is.
+    pub(crate) member_records: Vec<u64>,
+    /// Whether these readers may get old values.
+    pub(crate) allows_stale_members: bool,
+    pub(crate) unsettled_loads: Arc<UnsettledLoads>,
     pub(crate) spec: Spec,
     pub(crate) mix_flag: MixFlag,
     pub(crate) overwrite: Overwrite,
@@ -150,10 +163,15 @@ impl Config {
         let has_load_trial = load.is_open && !targets.is_empty();
         Ok(Self {
             hosts,
-            target_flags: targets::flags(args),
+            target_flags: targets::flags(args, &targets),
+            allows_stale_members: allows_stale_members(args)?,
             targets,
             reconnects: !args.restarted_shards.is_empty(),
             started_store: targets::started_store(args),
+            only_if_supported: args.only_if_supported,
+            faults: args.fault_secs.clone(),
+            member_records: member_records(args, &spec),
+            unsettled_loads: Arc::default(),
             spec,
             mix_flag,
             overwrite: overwrite(args),
@@ -404,6 +422,22 @@ fn hosts(args: &RunArgs, targets: &[Target]) -> Vec<String> {
         return args.servers.hosts.0.clone();
     }
     targets.iter().map(Target::to_string).collect()
+}
+
+/// The hottest records, in a run with events or histories whose values name their writes.
+fn member_records(args: &RunArgs, spec: &Spec) -> Vec<u64> {
+    let is_wanted = args.fault_secs.is_some() || args.check_linearizability.is_some();
+    if !is_wanted || args.no_verify || args.cache || spec.has_short_values() {
+        return Vec::new();
+    }
+    let alone = WorkerPosition::new(0, 1, 0, 1).expect("worker 0 of client 0 of 1");
+    hottest(spec, &Inserts::new(spec.records(), alone), MEMBER_RECORDS)
+}
+
+/// Nothing is known of the promises of a store that runs already.
+fn allows_stale_members(args: &RunArgs) -> Result<bool, ConfigError> {
+    let runs_already = args.servers.target.is_some() && args.store_name.is_none();
+    Ok(args.stale_members || runs_already || !levels(args)?.is_linearizable())
 }
 
 fn overwrite(args: &RunArgs) -> Overwrite {

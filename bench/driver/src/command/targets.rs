@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use batchkv_cli::credentials::credentials;
 use batchkv_protocol::limits::PARTITIONS_MAX;
 use batchkv_protocol::{Ownership, PartitionMap};
-use batchkv_targets::{RunSettings, Target};
+use batchkv_targets::{RunSettings, SILENCE_LIMIT, Target};
 use batchkv_workload::{Kind, Spec, ValueFormat};
 
 use crate::command::args::{HostsArgs, RunArgs};
@@ -55,14 +55,32 @@ pub(super) fn of_run(
     settings.restarted_shards.clone_from(&args.restarted_shards);
     settings.machines.clone_from(&args.store_machines);
     settings.has_deletes = spec.mix().share(Kind::Delete) > 0.0;
+    settings.has_expiry = spec.ttl().is_some();
     settings.has_conditional_puts = spec.mix().share(Kind::CompareAndSet) > 0.0;
     settings.only_reads = only_reads(args, spec);
     settings.overwrites = overwrites(args, spec, load);
     settings.key_prefix = spec.keys().prefix().unwrap_or_default().to_owned();
+    settings.key_bytes_max = spec.keys().key_bytes_max();
     settings.value_bytes_max = spec.value_sizes().bytes_max();
     settings.has_one_connection = args.connections == Some(1);
     settings.has_other_clients = args.client.clients > 1;
+    settings.members = members(args, &target);
+    settings.has_members = lists_started_members(args, &target);
+    settings.faults.clone_from(&args.fault_secs);
     Ok(target.for_run(&settings))
+}
+
+/// The servers that all hold the same records: those that the launcher names, or else those of the address.
+fn members(args: &RunArgs, target: &Target) -> Vec<String> {
+    if args.store_name.is_none() && args.shards.is_none() && target.hosts().len() > 1 {
+        return target.hosts().to_vec();
+    }
+    args.store_members.clone()
+}
+
+/// Whether the address has the launcher's members themselves, and not their sentinels.
+fn lists_started_members(args: &RunArgs, target: &Target) -> bool {
+    args.store_members.contains(&target.hosts()[0])
 }
 
 /// A cache is filled by puts, and a check of histories ends with puts.
@@ -92,13 +110,16 @@ pub(super) fn started_store(args: &RunArgs) -> Option<BTreeMap<u64, u64>> {
 }
 
 /// The settings of a run on another store, by their names in the result files.
-pub(super) fn flags(args: &RunArgs) -> Vec<(&'static str, String)> {
+pub(super) fn flags(args: &RunArgs, targets: &[Target]) -> Vec<(&'static str, String)> {
     if args.servers.target.is_none() {
         return Vec::new();
     }
     let mut flags = vec![("target-options", args.servers.target_options.join(","))];
     flags.extend(args.store_name.clone().map(|name| ("store", name)));
     flags.extend(args.shards.clone().map(|placement| ("shards", placement)));
+    if args.fault_secs.is_some() && targets.iter().any(Target::chooses_member) {
+        flags.push(("silence-limit", SILENCE_LIMIT.as_secs_f64().to_string()));
+    }
     flags
 }
 

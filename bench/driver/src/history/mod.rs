@@ -2,5 +2,6 @@
 
 pub(crate) mod read_sample;
 pub(crate) mod recorder;
+pub(crate) mod unsettled_loads;
 pub(crate) mod write_log;
 pub(crate) mod write_watermarks;

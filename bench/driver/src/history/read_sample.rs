@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use batchkv_report::history::value::ValueId;
+use batchkv_report::history::violation::{ShownOperation, Violation};
 use batchkv_report::verdict::StaleReads;
 
 use crate::command::config::Config;
@@ -84,44 +85,84 @@ impl ReadSample {
     }
 }
 
-/// Checks the samples of all workers together.
+/// The three operations that prove a stale read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StaleRead {
+    value: ValueId,
+    first_read: SampledOperation,
+    write: SampledOperation,
+    stale_read: SampledOperation,
+}
+
+impl StaleRead {
+    fn in_words(&self, key: &str) -> String {
+        let value = self.value;
+        let instants = [self.write.sent, self.write.answered, self.stale_read.sent];
+        let [sent, acknowledged, again] =
+            instants.map(|at| 1e3 * (at - self.first_read.answered).as_secs_f64());
+        format!(
+            "key '{key}': at 0 ms a get had returned {value}; another write was sent at {sent:.3} ms and acknowledged at \
+             {acknowledged:.3} ms; a get that was sent at {again:.3} ms still returned {value}"
+        )
+    }
+
+    /// `nanos` converts an instant to the clock of `window_start`.
+    pub(crate) fn violation(
+        &self,
+        key_of: impl Fn(u64) -> String,
+        nanos: impl Fn(Instant) -> u64,
+        window_start: u64,
+    ) -> Violation {
+        let shown = |it: SampledOperation| {
+            let operation = match it.read {
+                Some(value) => ShownOperation::read(format!("read {value}")),
+                None => ShownOperation::write("changed it".to_owned()),
+            };
+            operation.between(Some(nanos(it.sent)), Some(nanos(it.answered)), window_start)
+        };
+        let operations = [self.first_read, self.write, self.stale_read].map(shown);
+        Violation::new("stale-reads", key_of(self.write.record), operations.into())
+    }
+}
+
+/// Checks the samples of all workers together. Also returns the first stale read.
 pub(crate) fn stale_reads(
     mut operations: Vec<SampledOperation>,
     key_of: impl Fn(u64) -> String,
-) -> StaleReads {
+) -> (StaleReads, Option<StaleRead>) {
     operations.sort_unstable_by_key(|it| (it.record, it.answered));
     let mut found = StaleReads::default();
+    let mut first = None;
     let mut ages = Vec::new();
     for history in operations.chunk_by(|a, b| a.record == b.record) {
-        let mut first_read = HashMap::new();
-        // For each acknowledgement, the latest sending of any write that was acknowledged by then.
-        let mut writes: Vec<(Instant, Instant)> = Vec::new();
-        for it in history {
+        let mut first_reads = HashMap::new();
+        // For each acknowledgement, the write that was sent last of all that were acknowledged by then.
+        let mut writes: Vec<(Instant, SampledOperation)> = Vec::new();
+        for &it in history {
             let Some(value) = it.read else {
-                let sent = writes.last().map_or(it.sent, |last| last.1.max(it.sent));
-                writes.push((it.answered, sent));
+                let later = writes
+                    .last()
+                    .map(|(_, last)| *last)
+                    .filter(|last| last.sent >= it.sent);
+                writes.push((it.answered, later.unwrap_or(it)));
                 continue;
             };
-            let value_read = *first_read.entry(value.0).or_insert(it.answered);
+            let first_read = *first_reads.entry(value.0).or_insert(it);
             let before = writes.partition_point(|(acknowledged, _)| *acknowledged < it.sent);
-            let Some(&(_, write_sent)) = writes[..before].last() else {
+            let Some(&(_, write)) = writes[..before].last() else {
                 continue;
             };
             // Otherwise no sampled value was certainly replaced.
-            if history[0].answered < write_sent {
-                ages.push(it.answered - write_sent);
+            if history[0].answered < write.sent {
+                ages.push(it.answered - write.sent);
             }
-            if value_read < write_sent {
+            if first_read.answered < write.sent {
                 found.stale += 1;
-                found.example.get_or_insert_with(|| {
-                    let write = writes.iter().find(|(_, sent)| *sent == write_sent);
-                    let (acknowledged, _) = *write.expect("one write was the last to be sent");
-                    let [sent, acknowledged, again] = [write_sent, acknowledged, it.sent].map(|at| 1e3 * (at - value_read).as_secs_f64());
-                    format!(
-                        "key '{}': at 0 ms a get had returned {value}; another write was sent at {sent:.3} ms and acknowledged at \
-                         {acknowledged:.3} ms; a get that was sent at {again:.3} ms still returned {value}",
-                        key_of(it.record)
-                    )
+                first.get_or_insert(StaleRead {
+                    value,
+                    first_read,
+                    write,
+                    stale_read: it,
                 });
             }
         }
@@ -129,7 +170,8 @@ pub(crate) fn stale_reads(
     ages.sort_unstable();
     found.compared = ages.len() as u64;
     found.resolution = ages.get(StaleReads::COMPARED_MIN - 1).copied();
-    found
+    found.example = first.map(|it| it.in_words(&key_of(it.write.record)));
+    (found, first)
 }
 
 #[cfg(test)]
@@ -139,7 +181,7 @@ mod tests {
     use super::*;
 
     fn stale_reads(operations: Vec<SampledOperation>) -> StaleReads {
-        super::stale_reads(operations, |record| format!("user{record}"))
+        super::stale_reads(operations, |record| format!("user{record}")).0
     }
 
     #[test]

@@ -18,7 +18,7 @@ use batchkv_client::pipelined_request::PipelinedRequest;
 use batchkv_client::routing_table::RoutingTable;
 use batchkv_protocol::control::FEATURE_UPDATES;
 use batchkv_report::measurement::counts::{Account, Kinds};
-use batchkv_targets::{FAILOVER_TIME, Target};
+use batchkv_targets::{FAILOVER_TIME, MemberInUse, Target};
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -43,6 +43,8 @@ pub(crate) struct WorkerConnections {
     pub(crate) can_scan: bool,
     /// Whether all servers that were greeted know deadlines, counters and versions.
     pub(crate) has_updates: bool,
+    /// For another store with members: the member of each connection.
+    pub(crate) members_in_use: Vec<MemberInUse>,
     /// Workers of the client.
     threads: usize,
     way: Routing,
@@ -91,10 +93,11 @@ impl WorkerConnections {
                 ..options
             };
             let mut firsts = Vec::new();
+            let mut members = Vec::new();
             for target in &config.targets {
-                firsts.push(greet_relay(target, &options).await?);
+                firsts.push(greet_relay(target, &options, &mut members).await?);
             }
-            return Self::fixed(config, index, &options, firsts, pumps).await;
+            return Self::fixed(config, index, &options, firsts, members, pumps).await;
         }
         let greeted = greet_each(&config.hosts, &options).await;
         let mut answered = greeted.iter().flatten();
@@ -106,7 +109,7 @@ impl WorkerConnections {
             return Self::of_cluster(config, greeted, options, each, registry).await;
         }
         let firsts = greeted.into_iter().collect::<Result<_, _>>()?;
-        Self::fixed(config, index, &options, firsts, pumps).await
+        Self::fixed(config, index, &options, firsts, Vec::new(), pumps).await
     }
 
     /// Connects to servers that each have their partitions for good.
@@ -115,6 +118,7 @@ impl WorkerConnections {
         index: usize,
         options: &ConnectOptions,
         firsts: Vec<Greeting>,
+        mut members_in_use: Vec<MemberInUse>,
         pumps: &mut JoinSet<()>,
     ) -> Result<Self, ConnectError> {
         let hellos: Vec<_> = firsts.iter().map(Greeting::hello).collect();
@@ -129,7 +133,7 @@ impl WorkerConnections {
             let mut greeted = Vec::with_capacity(count);
             if let Some(target) = config.targets.get(server) {
                 for _ in 1..count {
-                    greeted.push(greet_relay(target, options).await?);
+                    greeted.push(greet_relay(target, options, &mut members_in_use).await?);
                 }
             } else {
                 greeted = greet_all(&vec![host; count.saturating_sub(1)], options).await?;
@@ -150,6 +154,7 @@ impl WorkerConnections {
             count: links.len(),
             can_scan,
             has_updates,
+            members_in_use,
             threads: config.threads,
             #[cfg(test)]
             detour: None,
@@ -205,6 +210,7 @@ impl WorkerConnections {
             cluster: Some(Rc::new(cluster)),
             count,
             can_scan: false,
+            members_in_use: Vec::new(),
             has_updates,
             threads: config.threads,
             #[cfg(test)]
@@ -288,9 +294,17 @@ impl WorkerConnections {
     }
 }
 
-/// Starts a relay to the target in this worker, and connects to it.
-async fn greet_relay(target: &Target, options: &ConnectOptions) -> Result<Greeting, ConnectError> {
-    let pipe = target.connect(options.client_id.expect("a run has an id"));
+/// Starts a relay to the target in this worker, and connects to it. A store with members has one target, so `members` gets the
+/// order of the connections.
+async fn greet_relay(
+    target: &Target,
+    options: &ConnectOptions,
+    members: &mut Vec<MemberInUse>,
+) -> Result<Greeting, ConnectError> {
+    let (pipe, member) = target.connect_observed(options.client_id.expect("a run has an id"));
+    if !target.members().is_empty() {
+        members.push(member);
+    }
     greet_over_pipe(pipe, &target.to_string(), options).await
 }
 

@@ -149,6 +149,7 @@ async fn work(
     let routes = Arc::clone(&links.routes);
     let mut worker = Worker::new(config, run, index, routes, traffic, presence, report);
     worker.cluster = links.cluster.clone();
+    worker.members_in_use.clone_from(&links.members_in_use);
     if let Some(fault) = misfit(config, &links) {
         return worker.send(Message::WrongFlag(fault));
     }
@@ -266,6 +267,10 @@ fn totals(worker: &Worker, accounts: Vec<(usize, Account)>) -> WorkerTotals {
         leftover: stats.leftover,
         written: worker.witness.borrow().written(),
         rest: worker.is_open_loop().then(|| stats.take_rest()),
+        faults: worker
+            .fault_log
+            .as_ref()
+            .map(|log| log.borrow().totals.clone()),
         recording: recorder.map(|recorder| recorder.borrow_mut().finish()),
     }
 }

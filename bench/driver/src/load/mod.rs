@@ -8,6 +8,7 @@ pub(crate) mod cluster_stats;
 pub(crate) mod connections;
 pub(crate) mod control;
 mod extent;
+pub(crate) mod fault_log;
 mod inflight_budget;
 pub(crate) mod inflight_window;
 pub(crate) mod interval;

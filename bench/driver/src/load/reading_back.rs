@@ -83,7 +83,7 @@ impl Worker {
         match self.recorder() {
             Some(recorder) => recorder.borrow_mut().ledger = Some(ledger),
             None => {
-                let recorder = Recorder::new(self.index(), None, 0, Some(ledger));
+                let recorder = Recorder::new(self.index(), None, &[], 0, Some(ledger));
                 self.recorder.get_or_init(|| RefCell::new(recorder));
             }
         }

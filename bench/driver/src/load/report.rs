@@ -9,6 +9,7 @@ use batchkv_report::measurement::counts::{Account, Checks};
 
 use crate::command::config_error::ConfigError;
 use crate::history::recorder::WorkerRecording;
+use crate::load::fault_log::FaultTotals;
 use crate::load::interval::Interval;
 use crate::load::survey::UserRecords;
 use crate::load::worker_stats::FinishedSecond;
@@ -68,6 +69,8 @@ pub(crate) struct WorkerTotals {
     pub(crate) leftover: Option<u64>,
     /// What belongs to an open loop's window beyond its whole seconds.
     pub(crate) rest: Option<Interval>,
+    /// Present in a run with events.
+    pub(crate) faults: Option<FaultTotals>,
     /// What it recorded of listed records.
     pub(crate) recording: Option<WorkerRecording>,
 }

@@ -34,12 +34,13 @@ use self::encoder::Encoder;
 pub(crate) use self::lazy_generation::LazyGeneration;
 use self::timing::Timing;
 use crate::clock;
+use crate::load::fault_log::FrameOutcome;
 use crate::load::inflight_window::InflightWindow;
 use crate::load::memory::RequestMemory;
 use crate::load::step::StepKind;
 use crate::load::wave_queue::WaveTicket;
 use crate::load::worker::Worker;
-use crate::load::worker_stats::Stage;
+use crate::load::worker_stats::{Stage, StatsDelta};
 
 /// Sends a request over the connection of this number.
 pub(crate) type Submit = Box<dyn FnOnce(usize, Request)>;
@@ -143,6 +144,23 @@ impl Request {
         self.checker.unanswered(&self.memory, sent)
     }
 
+    /// In a run with events: notes failed operations, and the pause that a frame ends. A cluster's pauses are those of its groups.
+    #[inline(never)]
+    fn note_frame(&self, gain: &StatsDelta, now: Instant) {
+        let log = self.worker.fault_log.as_ref();
+        let Some(log) = log.filter(|_| self.worker.cluster.is_none()) else {
+            return;
+        };
+        let frame = FrameOutcome {
+            server: self.checker.server,
+            queued: self.queued,
+            successes: gain.counts.ops(),
+            failures: gain.checks.errors + gain.unsettled,
+        };
+        let pause = log.borrow_mut().frame(frame, now);
+        self.worker.stats.borrow_mut().note_pause(pause);
+    }
+
     /// The request has ended, and makes room for another.
     fn leave(mut self) {
         let now = clock::now();
@@ -234,7 +252,10 @@ impl PipelinedRequest for Request {
         }
         drop(stats);
         if let Some(recorder) = self.worker.recorder() {
-            recorder.borrow_mut().frame(now);
+            recorder.borrow_mut().frame(now, self.checker.member());
+        }
+        if self.worker.fault_log.is_some() {
+            self.note_frame(&gain, now);
         }
     }
 

@@ -15,7 +15,7 @@ use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::cluster::Trouble;
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_report::verdict::ExampleKind;
-use batchkv_targets::Target;
+use batchkv_targets::{MemberInUse, Target};
 use batchkv_workload::random::Random;
 use batchkv_workload::{
     FormattedKeys, Inserts, Kind, Presence, Spec, StaleReadDetector, Stamp, Writer,
@@ -26,9 +26,11 @@ use crate::clock;
 use crate::command::config::Config;
 use crate::history::read_sample::ReadSample;
 use crate::history::recorder::{EVENTS_MAX, Recorder, SentBatch};
+use crate::history::unsettled_loads::UnsettledLoads;
 use crate::history::write_log::WriteLog;
 use crate::history::write_watermarks::WriteWatermarks;
 use crate::load::cluster_stats::ClusterStats;
+use crate::load::fault_log::FaultLog;
 use crate::load::interval::Volume;
 use crate::load::memory::RequestMemory;
 use crate::load::precise_timer::PreciseTimer;
@@ -51,6 +53,11 @@ const WATCH_STREAM: u64 = 0x7761_7463;
 pub(crate) struct Worker {
     pub(crate) spec: Spec,
     targets: Vec<Target>,
+    /// For another store with members: the member of each connection.
+    pub(crate) members_in_use: Vec<MemberInUse>,
+    /// Present in a run with events.
+    pub(crate) fault_log: Option<RefCell<FaultLog>>,
+    pub(crate) unsettled_loads: Arc<UnsettledLoads>,
     /// Present where the servers are members of a cluster.
     pub(crate) cluster: Option<Rc<ClusterStats>>,
     /// Who owns which partition, as the connections learn it.
@@ -129,6 +136,9 @@ impl Worker {
         Self {
             spec: config.spec.clone(),
             targets: config.targets.clone(),
+            members_in_use: Vec::new(),
+            fault_log: { config.faults.clone() }.map(|plan| FaultLog::new(plan, servers).into()),
+            unsettled_loads: Arc::clone(&config.unsettled_loads),
             seed: config.seed,
             client: config.member.client,
             run,
@@ -299,6 +309,19 @@ impl Worker {
     #[inline(always)]
     pub(crate) fn recorder(&self) -> Option<&RefCell<Recorder>> {
         self.recorder.get()
+    }
+
+    /// The number of the server that answers on this connection, for a history.
+    pub(crate) fn member(&self, server: usize, link: usize) -> Option<u16> {
+        match self.members_in_use.get(link) {
+            Some(member) => member.number(),
+            None => Some(server as u16),
+        }
+    }
+
+    /// Whether the run measures another store.
+    pub(crate) fn has_targets(&self) -> bool {
+        !self.targets.is_empty()
     }
 
     /// Whether what is answered now was read back.
@@ -506,6 +529,7 @@ impl Worker {
 fn recorder(config: &Config, index: usize, writer: u16) -> Option<Recorder> {
     let ledger = config.audit.then(|| WriteLog::new(writer, clock::now()));
     let list = config.watch_list.clone();
-    let records = list.is_some() || ledger.is_some();
-    records.then(|| Recorder::new(index, list, EVENTS_MAX / config.threads, ledger))
+    let of_members = &config.member_records;
+    let records = list.is_some() || ledger.is_some() || !of_members.is_empty();
+    records.then(|| Recorder::new(index, list, of_members, EVENTS_MAX / config.threads, ledger))
 }

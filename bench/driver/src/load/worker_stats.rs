@@ -295,6 +295,12 @@ impl WorkerStats {
         &mut self.open.latencies
     }
 
+    /// Notes a pause that has ended in the open second.
+    pub(crate) fn note_pause(&mut self, pause: Duration) {
+        let longest = &mut self.open.trouble.longest_pause_millis;
+        *longest = (*longest).max(pause.as_millis() as u64);
+    }
+
     /// Keeps the first wrong values in words.
     #[cold]
     pub(crate) fn example(&mut self, words: impl FnOnce() -> String) {

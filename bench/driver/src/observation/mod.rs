@@ -1,5 +1,7 @@
 //! Observes everything except the load: the servers, the threads and this machine.
 
+mod member_link;
+pub(crate) mod member_readers;
 pub(crate) mod metrics;
 mod probes;
 pub(crate) mod sampling;

@@ -10,10 +10,9 @@ use batchkv_report::files::nodes::{NodeSeries, Role};
 use batchkv_report::files::summary::{FORMAT_VERSION, Framing, Hottest, ServerFigures, Summary};
 use batchkv_report::files::sums::server_seconds;
 use batchkv_report::history::audit::{Audit, CheckedClient, ClientAudit};
-use batchkv_report::history::history_row::HistoryRow;
 use batchkv_report::history::increments::IncrementAudit;
-use batchkv_report::history::linearizability::Linearizability;
 use batchkv_report::measurement::counts::{Account, Checks, Offered};
+use batchkv_report::measurement::latency::Latencies;
 use batchkv_report::verdict::{
     ClockFacts, Facts, Judgement, ServerFacts, StaleReads, Stalls, gaps,
 };
@@ -22,10 +21,11 @@ use batchkv_workload::{Kind, SkewSample, fingerprint, presence};
 
 use crate::clock::{unix_nanos, unix_secs, wall_strayed_secs};
 use crate::command::config::Config;
-use crate::history::read_sample::stale_reads;
+use crate::history::read_sample::{StaleRead, stale_reads};
 use crate::history::write_log::client_audit;
 use crate::load::interval::{Interval, Volume};
 use crate::run::interval_aggregator::IntervalAggregator;
+use crate::run::recorded_rows;
 use crate::run::run_outcome::RunOutcome;
 use crate::run::server_shares::{cluster, per_server};
 
@@ -55,7 +55,9 @@ pub(crate) fn results(
     let total = intervals.total();
     let per_server = per_server(config, (servers, &series), outcome);
     let window = (series.secs(), &total);
+    let (sampled, stale_read) = sampled_reads(config, outcome).unzip();
     let mut facts = facts(config, window, &per_server, outcome);
+    facts.stale_reads = sampled;
     let mut summary = summary(config, window, &facts, per_server)?;
     summary.run = format!("{:016x}", outcome.run);
     summary.cluster = facts.cluster.clone();
@@ -68,7 +70,8 @@ pub(crate) fn results(
     facts.stalls.longest_secs = longest_wait_secs(&summary);
     facts.latency_us = summary.latency_us;
     facts.answered_apart = answered_apart(&summary);
-    let (checked, history) = recorded(config, outcome).unzip();
+    let mut extension = extension(config, outcome, &latencies, stale_read.flatten());
+    let (checked, history) = recorded_rows::histories(config, outcome, &mut extension).unzip();
     summary.linearizability = checked;
     let audit = config.audit.then(|| ClientAudit {
         stamp: summary.stamp(),
@@ -95,37 +98,41 @@ pub(crate) fn results(
         nodes,
         facts: Some(facts),
     };
-    let threads = outcome
-        .snapshots
-        .busiest_threads(config.member.client as usize);
-    let mut extension = SummaryExtension::new(threads, &latencies);
     if config.has_targets() && results.summary.errors + results.summary.unknown_ops > 0 {
         extension.take_failures(&results.series);
     }
     Ok((results, extension))
 }
 
-/// The recorded histories by client 0's clock. `merge` checks those of all clients together.
-fn recorded(config: &Config, outcome: &RunOutcome) -> Option<(Linearizability, Vec<HistoryRow>)> {
-    let list = config.watch_list.as_ref()?;
-    let recordings = || { outcome.workers.iter() }.filter_map(|it| it.recording.as_ref());
-    let shift = outcome.clock.nanos();
-    let mut rows: Vec<HistoryRow> = recordings().flat_map(|it| it.events.clone()).collect();
-    rows.iter_mut().for_each(|row| row.shift(shift));
-    let cut = recordings().filter_map(|it| it.cut_nanos).min();
-    let checked = Linearizability {
-        share: list.share(),
-        left_out: recordings().map(|it| it.left_out).sum(),
-        cut_nanos: cut.map(|cut| cut.saturating_add_signed(shift)),
-        ..Linearizability::default()
-    };
-    Some((checked, rows))
+fn extension(
+    config: &Config,
+    outcome: &RunOutcome,
+    latencies: &Latencies,
+    stale_read: Option<StaleRead>,
+) -> SummaryExtension {
+    let client = config.member.client as usize;
+    let mut extension = SummaryExtension::new(outcome.snapshots.busiest_threads(client), latencies);
+    extension.has_hang_ups = config.targets.iter().any(|it| it.has_hang_ups());
+    for totals in outcome.workers.iter().filter_map(|it| it.faults.as_ref()) {
+        extension
+            .pauses
+            .get_or_insert_default()
+            .add_all(&totals.pauses);
+    }
+    recorded_rows::add_member_history(config, outcome, &mut extension);
+    let key_of = |record| config.spec.keys().key(record).to_string();
+    let nanos = |at| unix_nanos(at).saturating_add_signed(outcome.clock.nanos());
+    let window_start = (outcome.start_unix_time.max(0.0) * 1e9) as u64;
+    extension.violation = stale_read.map(|it| it.violation(key_of, nanos, window_start));
+    extension
 }
 
 /// The records of the client's workers about their acknowledged writes, and the values that they read back.
 fn written(outcome: &RunOutcome) -> ClientAudit {
-    let recordings = { outcome.workers.iter() }.filter_map(|it| it.recording.as_ref());
-    let logs: Vec<_> = recordings.filter_map(|it| it.ledger.as_ref()).collect();
+    let logs: Vec<_> = outcome
+        .recordings()
+        .filter_map(|it| it.ledger.as_ref())
+        .collect();
     let shift = outcome.clock.nanos();
     client_audit(&logs, |at| unix_nanos(at).saturating_add_signed(shift))
 }
@@ -211,7 +218,7 @@ fn facts(
         checks,
         examples,
         accounts,
-        stale_reads: sampled_reads(config, outcome),
+        stale_reads: None,
         delays: outcome.snapshots.delays(),
         is_relayed: config.has_targets(),
         store_executed: outcome.snapshots.executed,
@@ -235,12 +242,8 @@ fn facts(
 }
 
 /// Checks the samples of all workers; `None` if the consistency levels allow stale reads.
-fn sampled_reads(config: &Config, outcome: &RunOutcome) -> Option<StaleReads> {
-    let recordings = outcome
-        .workers
-        .iter()
-        .filter_map(|it| it.recording.as_ref());
-    let sampled = recordings.flat_map(|it| &it.sampled).copied();
+fn sampled_reads(config: &Config, outcome: &RunOutcome) -> Option<(StaleReads, Option<StaleRead>)> {
+    let sampled = outcome.recordings().flat_map(|it| &it.sampled).copied();
     config.levels.is_linearizable().then(|| {
         stale_reads(sampled.collect(), |record| {
             config.spec.keys().key(record).to_string()

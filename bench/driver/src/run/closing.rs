@@ -33,6 +33,7 @@ impl Run {
         self.progress.begin(activity, Instant::now());
         self.command(Command::ReadBack);
         self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+        self.outcome.has_read_back = !self.is_ending();
     }
 
     /// All clients send a few small batches at the same time, and record their histories. A run that is ending skips this.

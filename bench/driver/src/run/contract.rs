@@ -30,6 +30,11 @@ pub(crate) struct ContractBreach {
     text: String,
 }
 
+/// The run has not begun, because the store lacks a feature that it needs.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unsupported(String);
+
 impl ContractBreach {
     fn new(target: &Target, text: String) -> Self {
         let target = target.to_string();
@@ -59,6 +64,14 @@ impl Run {
     /// When one cannot, or the run ends meanwhile.
     pub(super) async fn check_targets(&mut self) -> anyhow::Result<()> {
         let config = Arc::clone(&self.config);
+        if let Some(target) = config.targets.first().filter(|it| it.chooses_member()) {
+            self.choose_member(target).await?;
+        }
+        if let Some(target) = config.targets.first().filter(|_| config.only_if_supported)
+            && let Some(feature) = target.first_unsupported().await
+        {
+            bail!(Unsupported(feature));
+        }
         if config.started_store.is_some() {
             // All shards run the same program.
             if let Some(target) = config.targets.first().filter(|_| config.member.client == 0) {

@@ -8,9 +8,11 @@ pub(crate) mod end_signals;
 pub(crate) mod interval_aggregator;
 pub(crate) mod load_trial;
 mod meeting;
+mod members;
 mod memory_estimate;
 pub(crate) mod overwrite_guard;
 mod progress;
+mod recorded_rows;
 mod run_outcome;
 mod server_shares;
 
@@ -40,6 +42,7 @@ use crate::load::leftovers;
 use crate::load::report::Message;
 use crate::load::survey::UserRecords;
 use crate::load::task::CATCH_UP_TIME;
+use crate::observation::member_readers::MemberReaders;
 use crate::observation::metrics::{Exposition, figures};
 use crate::observation::sampling::ResourceSampling;
 use crate::run::build_results::results;
@@ -163,6 +166,7 @@ struct Run {
     has_diagnosis: bool,
     /// How often this client has tried a store's contract.
     diagnoses: usize,
+    member_readers: Option<MemberReaders>,
     outcome: RunOutcome,
 }
 
@@ -189,6 +193,7 @@ impl Run {
             has_stalled: false,
             has_diagnosis: false,
             diagnoses: 0,
+            member_readers: None,
             outcome: RunOutcome {
                 run: id,
                 ..RunOutcome::default()
@@ -221,6 +226,7 @@ impl Run {
         }
         self.progress.begin(Activity::Workload, Instant::now());
         self.command(Command::Run);
+        self.start_member_readers();
         let warm = Instant::now() + Duration::from_secs(self.config.warmup_secs);
         self.wait_until(warm).await;
         if self.config.operations.is_some() {
@@ -236,10 +242,15 @@ impl Run {
         };
         // A client that comes too late measures other seconds than the others, and the verdict reports it.
         let start = start.max(Instant::now());
+        if let Some(faults) = &self.config.faults {
+            faults.begin(start);
+        }
         match self.config.operations {
             Some(operations) => self.measure_by_count(start, operations).await,
             None => self.measure_by_time(start).await,
         }
+        self.await_recovery().await;
+        self.stop_member_readers().await;
         self.outcome.snapshots.look(false).await;
         self.read_back().await;
         self.meet(BarrierPoint::READ_BACK).await;
@@ -487,6 +498,7 @@ impl Run {
     ) -> anyhow::Result<Measured> {
         // From here on the other clients may end at any time.
         self.barrier = Barrier::default();
+        self.stop_member_readers().await;
         self.command(Command::Finish);
         let all = self.workers.len();
         let settle = async { while self.outcome.workers.len() < all && self.event(None).await {} };
@@ -501,6 +513,7 @@ impl Run {
             ));
         }
         self.diagnose_after_run().await;
+        self.outcome.store.failed_operations = self.failed_operations();
         let mut outcome = self.outcome;
         outcome.failures.extend(outcome.wrong_order.take());
         outcome.start_unix_time = window_start.map_or(0.0, unix_secs) + outcome.clock.secs;

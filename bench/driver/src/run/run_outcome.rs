@@ -6,8 +6,10 @@ use batchkv_report::measurement::clock_offset::{Offset, Rate};
 use batchkv_report::verdict::StoreFacts;
 use batchkv_telemetry::Series as Samples;
 
+use crate::history::recorder::WorkerRecording;
 use crate::load::report::WorkerTotals;
 use crate::load::server_registry::ServerRegistry;
+use crate::observation::member_readers::ReadMembers;
 use crate::observation::snapshots::Snapshots;
 
 /// What is known of a run, and at its end everything.
@@ -32,11 +34,19 @@ pub(crate) struct RunOutcome {
     pub(crate) clock_rate: Option<Rate>,
     pub(crate) snapshots: Snapshots,
     pub(crate) store: StoreFacts,
+    /// Whether all written records, or their sample, were read back.
+    pub(crate) has_read_back: bool,
+    /// Present if this client has read each member.
+    pub(crate) read_members: Option<ReadMembers>,
     /// The resources that this machine used; `None` if the kernel does not count them.
     pub(crate) samples: Option<Samples>,
 }
 
 impl RunOutcome {
+    pub(crate) fn recordings(&self) -> impl Iterator<Item = &WorkerRecording> {
+        self.workers.iter().filter_map(|it| it.recording.as_ref())
+    }
+
     /// Whether the run has failed, or an operation has failed or got a wrong answer.
     pub(crate) fn has_faults(&self) -> bool {
         !self.failures.is_empty() || self.workers.iter().any(|it| !it.examples.is_empty())

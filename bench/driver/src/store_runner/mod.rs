@@ -99,7 +99,13 @@ async fn watch(
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let last_breach = RefCell::default();
-    let readiness = readiness::wait(&args.target, args.ready_secs, &last_breach, notify);
+    let readiness = readiness::wait(
+        &args.target,
+        args.member,
+        args.ready_secs,
+        &last_breach,
+        notify,
+    );
     tokio::pin!(readiness);
     let mut is_ready = false;
     loop {

@@ -31,12 +31,13 @@ pub(super) struct LastBreach {
     is_final: bool,
 }
 
-/// Waits for any reply to a get. If the reply is wrong, the client explains that.
+/// Waits for any reply to a get. If the reply is wrong, the client explains that. A member must only accept a connection.
 ///
 /// # Errors
 /// When the store has not answered within `limit_secs`.
 pub(super) async fn wait(
     address: &StoreAddress,
+    is_member: bool,
     limit_secs: u32,
     last_breach: &RefCell<LastBreach>,
     notify: fn(&str),
@@ -45,7 +46,7 @@ pub(super) async fn wait(
     let mut has_notified = false;
     let mut silence_time = SILENCE_TIME_MIN;
     let mut probed = began;
-    while let Some(fault) = obstacle(address, silence_time, last_breach).await? {
+    while let Some(fault) = obstacle(address, is_member, silence_time, last_breach).await? {
         if probed.elapsed() >= silence_time {
             let left = Duration::from_secs(limit_secs.into()).saturating_sub(began.elapsed());
             silence_time = (2 * silence_time).min(left).max(SILENCE_TIME_MIN);
@@ -78,10 +79,15 @@ pub(super) async fn wait(
 /// The reason why the store is not ready; `None` if it is.
 async fn obstacle(
     address: &StoreAddress,
+    is_member: bool,
     silence_time: Duration,
     last_breach: &RefCell<LastBreach>,
 ) -> anyhow::Result<Option<String>> {
     let target = target(address)?;
+    if is_member {
+        let connected = target.connect_member(&target.hosts()[0]).await;
+        return Ok(connected.err().map(|it| it.to_string()));
+    }
     let occasion = Occasion::Start { silence_time };
     let (text, is_final) = match target.try_contract(occasion, 0, |_| ()).await {
         Diagnosis::NoReply(text) => (text, false),
@@ -169,7 +175,7 @@ mod tests {
             }
         });
         let last_breach = RefCell::default();
-        let ready = wait(&address.parse().unwrap(), 120, &last_breach, |_| ()).await;
+        let ready = wait(&address.parse().unwrap(), false, 120, &last_breach, |_| ()).await;
         ready.unwrap();
     }
 
@@ -186,7 +192,7 @@ mod tests {
                 answer_after(Duration::ZERO, stream)
             });
             let last_breach = RefCell::default();
-            let ready = wait(&address.parse().unwrap(), 2, &last_breach, |_| ()).await;
+            let ready = wait(&address.parse().unwrap(), false, 2, &last_breach, |_| ()).await;
             let text = ready.unwrap_err().to_string();
             assert!(text.contains("accepts only one connection"), "{text}");
         }

@@ -17,6 +17,7 @@ mod harness;
 mod in_flight;
 mod incomplete_servers;
 mod leftovers;
+mod members;
 mod proxy;
 mod resharding;
 mod run;

@@ -10,7 +10,7 @@ from bench.launcher.study.analysis.metrics import METRICS
 from bench.launcher.study.compare_study import interleaved
 from bench.launcher.study.compare_study.comparison import ORDER, PASSED, REGRESSED, UNDECIDED, compared, gate, of_ratios
 from bench.launcher.study.compare_study.sides import Side, load_is_labelled
-from plots import deployment, older_programs
+from plots import deployment, older_programs, outages
 from plots.summary import Summary
 from plots.units import ms_text
 
@@ -44,7 +44,7 @@ def notices(sides: dict[str, Side], runs: dict[str, Summary]) -> list[str]:
         counts = f"A had {loads[0]:,.0f} operations in flight and B {loads[1]:,.0f}"
         said.append(f"the load is unequal: {counts}; try a lower --in-flight")
     said += [notice for name, summaries in own.items() if (notice := deployment.client_notice(name, summaries))]
-    return said
+    return said + outages.unequal_limits(first.values())
 
 
 def conclude(runs: list[Summary], allowed: float | None, latency_allowed: float | None) -> tuple[list[str], int]:

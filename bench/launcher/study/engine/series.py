@@ -37,6 +37,7 @@ class Series(Study):
     terminated_code = 128 + signal.SIGTERM
     name: ClassVar[str]
     help: ClassVar[str]  # its first line is the usage, and its second paragraph the summary
+    flags_help: ClassVar[str] = usage.OF_SERIES
     examples: ClassVar[tuple[str, ...]] = ("",)  # the words after the name
     own_flags: ClassVar[Flags] = {}
     # Those of a run's flags that the study reads itself, also after `--`.
@@ -68,7 +69,7 @@ class Series(Study):
     def main(cls, argv: list[str]) -> int:
         values, _, _ = cls.split(argv)
         if "-h" in values or "--help" in values:
-            say(usage.of_series(cls.name, cls.help, cls.examples, is_short="-h" in values))
+            say(usage.of_series(cls.name, cls.help, cls.examples, "-h" in values, cls.flags_help))
             return 0
         return cls(argv).execute()
 

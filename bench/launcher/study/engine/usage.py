@@ -17,6 +17,7 @@ Main studies:
   record               four deployments of eight nodes, and the course record
   sweep AXIS=VALUES    any grid
   compare A B          two commits, settings, stores or saved results
+  check STORE          looks for bugs in your own store
 
 Main flags:
   --quick              few points and short runs
@@ -72,6 +73,7 @@ Studies in turns, each with its own --help:
   idle                   start time, CPU time and memory of a cluster without load
 
 Without measuring:
+  check STORE            looks for bugs in a store, with short loads and faults; has its own --help
   report NAME            regenerates a study's report.html
 
 Axes:

@@ -55,7 +55,7 @@ def can_cut_here(config: Config) -> bool:
     try:
         isolation.check()
     except UsageError:
-        complain("cutting links needs root and iproute2, so this study cuts off no server")
+        complain("cutting links needs iproute2, and root or user namespaces, so this study cuts off no server")
         return False
     return True
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from bench.launcher.other_stores.known_stores import DOWN_AFTER_MILLIS as DOWN_AFTER_MILLIS
 from bench.launcher.other_stores.known_stores import JOININGS
@@ -48,4 +48,5 @@ def of_file(path: str, description: StoreDescription) -> Store:
     if set(joinings) & set(description.options):
         joinings = ()
     why = f"as in {path}"
-    return Store(program, shlex.join(flags), client, "", why, options=description.options, joinings=joinings, name=path)
+    store = Store(program, shlex.join(flags), client, "", why, options=description.options, joinings=joinings, name=path)
+    return replace(store, members=description.replication.members) if description.replication else store

@@ -11,7 +11,7 @@ from bench.launcher.command_line.flags import target_options
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.flag_words import flag_value
 from bench.launcher.deployments.cluster import BatchkvCluster
-from bench.launcher.faults.events import Event
+from bench.launcher.faults.events import OF_LINKS, Event
 from bench.launcher.machines import preflight
 from bench.launcher.other_stores.known_stores import Store
 from bench.launcher.study.engine import measurement
@@ -73,6 +73,8 @@ def _store_words(store: Store, form: Form, job: Job, is_local: bool) -> list[str
         server_args.append(f"--port {preflight.local_ports(1)[0]}")
     if server_args:
         words += ["--server-args", " ".join(server_args)]
+    if is_local and any(event.action in OF_LINKS for event in job.events):
+        words.append("--isolate")
     return [*words, *(word for event in job.events for word in ("--event", event.text))]
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from statistics import median
 
 from bench.launcher.other_stores.known_stores import Store
-from plots import caveats, deployment, workload
+from plots import caveats, deployment, outages, workload
 from plots.summary import Finding, Summary
 
 VERDICTS = ("VALID", "QUALIFIED", "INVALID")
@@ -58,6 +58,11 @@ class Run:
     def service_ms(self, name: str) -> float | None:
         parts = self.summary.get("latency_parts_us")
         return parts["service"][name] / 1e3 if parts else None
+
+    def outage_secs(self) -> float | None:
+        """The longest of its events."""
+        lengths = [event.get("outage_secs") for event in self.summary.get("events", ())]
+        return max((secs for secs in lengths if secs is not None), default=None)
 
     def store_micros(self) -> float | None:
         return None if self.store_cores is None else 1e6 * self.store_cores / self.ops_per_sec
@@ -160,6 +165,8 @@ def faults_of(row: Row) -> dict[str, str]:
         "refused": total(lambda run: run["errors"]),
         "longest wait, s": f"{median(row.pauses_secs):.2f}",
         "at most": f"{max(row.pauses_secs):.2f}",
+        "outage, s": row.median_text(Run.outage_secs),
+        "client leaves a silent member": outages.limit_text(row.runs[0].summary),
     }
 
 

@@ -18,9 +18,9 @@ Flags of stores:
   --no-trials            takes each store's first form: single commands, advised threads
   --hosts-file FILE      as for a run; members run on the first hosts, the client on the last
   --ssh-option OPTION    one more -o OPTION for ssh
-  --event 'TIME WHAT'    a member of each store dies or hangs: kill T, stop T or pause T SECS, where
-                         T is leader, follower or a member's number. The client reads all its
-                         writes back, and the table shows the losses. There are no trials
+  --event 'TIME WHAT'    a fault of each store, as for a run: kill, stop, restart, pause, cut or
+                         slow. The client reads all its writes back, and the table shows the losses
+                         and the outages. There are no trials
   --down-after-ms MS     the timeout after which sentinels fail over [default: 5000]
 """
 
@@ -61,7 +61,7 @@ from bench.launcher.study.stores_study.store_nodes import Machines, checked
 from bench.launcher.study.stores_study.store_run import Job, figures, place_words, run_words
 from bench.launcher.study.stores_study.store_tables import Row, Run
 from plots import older_programs
-from plots.summary import Summary
+from plots.summary import WRONG_ANSWERS, Summary
 
 BATCH_SIZE, TASKS = 512, 32
 # The client's default batches are this many times as large, for the same operations in flight.
@@ -75,10 +75,6 @@ RESERVED = {
     **dict.fromkeys(("--output", "--logs"), "give --studies before --"),
     **dict.fromkeys(("--servers", "--clients", "--replicas", "--server-args"), "to choose it, use sweep store=A,B"),
 }
-# No overload excuses these rules of the verdict.
-WRONG_ANSWERS = {
-    "wrong-values", "stale-reads", "misses", "lost-writes", "not-linearizable", "wrong-counters", "not-atomic",
-}  # fmt: skip
 
 
 def store(text: str) -> tuple[str, Store]:
@@ -135,6 +131,8 @@ class Stores(Series):
         self._hosts_file: Path | None = self.values.get("--hosts-file")
         self._hosts = parse_hosts_file(self._hosts_file) if self._hosts_file else []
         self._ssh_options = tuple(self.values.get("--ssh-option", ()))
+        members_min = min((each.members for each in self._named.values()), default=faults.MEMBERS)
+        faults.check_members(self._events, members_min)
         fitting = 1 if 0 < len(self._hosts) <= 3 and not self._events else 3
         self._members = max((each.members for each in self._named.values()), default=fitting)
         self._rounds = self.options.repetitions or 3

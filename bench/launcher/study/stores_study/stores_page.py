@@ -9,6 +9,7 @@ from bench.launcher.common.terminal import say
 from bench.launcher.result_files.run_record import write_whole
 from bench.launcher.study.stores_study import store_tables
 from bench.launcher.study.stores_study.store_tables import Row
+from plots import outages
 
 WIDE_COLUMNS = ("unequal", "flags", "client", "reason")
 
@@ -26,6 +27,7 @@ def write(all_rows: list[Row], has_events: bool, hosts: list[str], command: str,
         show([{name: text for name, text in row.items() if name not in WIDE_COLUMNS} for row in table])
     notices = [notice for group in groups if (notice := store_tables.unequal_load(group))]
     notices += store_tables.client_notices(rows)
+    notices += outages.unequal_limits(row.runs[0].summary for row in rows)
     notices += [store_tables.failure_notice(row) for row in all_rows if row.failures]
     sentences = [sentence for group in groups for sentence in store_tables.speed_sentences(group)]
     sentences = [store_tables.fault_sentence(row) for row in rows] if has_events else sentences

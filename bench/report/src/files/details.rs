@@ -13,11 +13,13 @@ use crate::verdict::CheckedRule;
 /// Writes all that is known of a run.
 pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     verdict_lines::write_all(summary, lines);
+    overview::violation(extension, lines);
     overview::operations(summary, lines);
     overview::failures(extension, lines);
     latency(summary, extension, lines);
     overview::bottleneck(summary, extension, lines);
     overview::checks(summary, lines);
+    overview::member_reads(extension, lines);
     histories(summary, lines);
     overview::deployment(summary, lines);
     servers(summary, lines);
@@ -91,8 +93,8 @@ fn histories(summary: &Summary, lines: &mut Lines) {
     for (name, part) in parts {
         let Some(part) = part else { continue };
         let text = format!(
-            "{name}: {} operations on {} records, {} pairs of a write and a later read; {} records were skipped \
-             because they were deleted",
+            "{name}: {} operations on {} records, {} pairs of a write and a later read; {} records had deletes, \
+             so their gets that found nothing were left out",
             grouped(part.operations),
             grouped(part.records),
             grouped(part.ordered_pairs),

@@ -16,10 +16,12 @@ pub const NODES_FILE: &str = "nodes.csv";
 pub const RESOURCES_FILE: &str = "resources.csv";
 /// A client's only, with --check-linearizability.
 pub const HISTORY_FILE: &str = "history.csv";
+/// A client's only, if members are read.
+pub(super) const MEMBER_HISTORY_FILE: &str = "member_history.csv";
 /// A client's only, with --audit.
 pub const AUDIT_FILE: &str = "audit.json";
 
-/// All but `latency.csv`: the length is a part of the released type.
+/// All but `latency.csv` and `member_history.csv`: the length is a part of the released type.
 pub const ALL: [&str; 7] = [
     SUMMARY_FILE,
     SERIES_FILE,
@@ -50,7 +52,10 @@ pub fn prepare(dir: &Path) -> io::Result<()> {
     let written = fs::write(&probe, "?\n");
     remove(&probe)?;
     written.map_err(|error| named(dir, error))?;
-    for name in ALL.into_iter().chain([PERCENTILES_FILE]) {
+    for name in ALL
+        .into_iter()
+        .chain([PERCENTILES_FILE, MEMBER_HISTORY_FILE])
+    {
         remove(&dir.join(name))?;
         remove(&aside(dir, name))?;
     }

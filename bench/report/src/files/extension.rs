@@ -9,7 +9,11 @@ use serde_json::{Map, Value};
 use super::busiest_threads::{BusiestThread, one_per_program};
 use super::series::Series;
 use super::server_cpu::ServerCpu;
+use crate::history::history_row::PlacedRow;
+use crate::history::member_reads::MemberReads;
+use crate::history::violation::Violation;
 use crate::measurement::latency::{Latencies, LatencyMicros};
+use crate::measurement::pauses::Pauses;
 
 /// See the module. Files of older programs lack some of the fields.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -26,6 +30,24 @@ pub struct SummaryExtension {
     /// The other stages repeat their failed operations, so a share of the whole run would be too high.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failed_share: Option<f64>,
+    /// Whether another store has closed a connection with unanswered operations, or the client has left a silent member.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_hang_ups: bool,
+    /// Present in a run with events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pauses: Option<Pauses>,
+    /// Present if members were read. Of several clients only the first reads them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member_reads: Option<MemberReads>,
+    /// The operations that prove a wrong answer of the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub violation: Option<Violation>,
+    /// A client's only: the column `member` of `history.csv`.
+    #[serde(skip)]
+    pub history_members: Vec<Option<u16>>,
+    /// A client's only: the rows of `member_history.csv`.
+    #[serde(skip)]
+    pub member_history: Option<Vec<PlacedRow>>,
     /// Only a merged summary has it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) server_cpu: Vec<ServerCpu>,

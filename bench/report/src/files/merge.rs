@@ -5,10 +5,8 @@
 //! the servers' samples are moved onto that clock. What is missing, cut off or does not fit makes the run
 //! INVALID, with a reason, and the rest is merged all the same. Each client has judged itself.
 
-use std::collections::BTreeMap;
+use std::mem;
 use std::path::Path;
-
-use batchkv_workload::{KeyBuf, KeyStyle};
 
 use crate::files::Results;
 use crate::files::busiest_threads::BusiestThread;
@@ -20,18 +18,20 @@ use crate::files::extension::{SummaryExtension, launcher_keys};
 use crate::files::gather::{
     Client, MergeError, ServerTotals, read_clients, read_nodes, read_servers,
 };
+use crate::files::histories::CheckedHistories;
+pub use crate::files::histories::key_of;
 use crate::files::machines::machines;
 use crate::files::series::{Row, Series};
 use crate::files::summary::{ServerFigures, Summary};
 use crate::files::sums::{merge_latency, merge_series, merge_summaries};
 use crate::files::{gather_cpu, store_name};
-use crate::history::audit::{Audit, CheckedClient};
-use crate::history::linearizability::{ClientHistory, Linearizability};
+use crate::history::linearizability::Linearizability;
 use crate::measurement::counts::Account;
 use crate::measurement::latency::{Latencies, LatencyPart};
 use crate::verdict::{
-    Judgement, LatencyFacts, RunFacts, ServedFacts, StoreFacts, UNCHECKED_OF_STORES, Window,
-    counts_do_not_fit, is_of_a_client, judge, judge_latencies, judge_run,
+    Judgement, LatencyFacts, MemberFacts, PLANNED_FAULTS, RunFacts, ServedFacts, StoreFacts,
+    UNCHECKED_OF_STORES, Window, counts_do_not_fit, is_of_a_client, judge, judge_latencies,
+    judge_members, judge_run,
 };
 
 /// On a busy machine a server is asked for its counts up to so late. In shorter windows that hides every difference.
@@ -82,8 +82,8 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     if clients.iter().any(|it| it.extension.failed_share.is_some()) {
         extension.take_failures(&series);
     }
-    summary.linearizability = linearizability(&clients);
-    summary.audit = audit(&clients, latency.start_nanos());
+    let histories = CheckedHistories::of(&clients, missing_clients(&clients).is_none());
+    histories.store(&mut summary, &mut extension);
     summary.events = events(dir);
     summary.deployment = parse(dir, DEPLOYMENT_FILE, Deployment::from_json).ok();
     count_incoming_links(&mut summary);
@@ -98,7 +98,7 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     for fault in faults {
         judgement.find("failed", fault);
     }
-    for reason in wrong_totals(&summary, &servers) {
+    for reason in wrong_totals(&summary, &servers, reader_gets(&clients)) {
         judgement.find("counts-do-not-fit", reason);
     }
     let facts = RunFacts {
@@ -106,7 +106,7 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
         windows: clients.iter().map(window).collect(),
         ..run_facts(&clients, &series, &summary)
     };
-    judgement.add(judge_run(Some(&facts)));
+    judgement.add(judge_together(&facts, &histories));
     judgement.add(judge_latencies(&latency_facts(&summary, &latencies)));
     excuse_short_window(&mut judgement, &summary);
     summary.judge(judgement);
@@ -132,6 +132,10 @@ fn merge_extensions(
     let threads = clients.iter().flat_map(|it| &it.extension.busiest_threads);
     let threads = threads.chain(store_threads).cloned().collect();
     let mut extension = SummaryExtension::new(threads, latencies);
+    extension.has_hang_ups = clients.iter().any(|it| it.extension.has_hang_ups);
+    for pauses in clients.iter().filter_map(|it| it.extension.pauses.as_ref()) {
+        extension.pauses.get_or_insert_default().add_all(pauses);
+    }
     // The first merge finds no summary.
     extension.launcher_keys = parse(dir, SUMMARY_FILE, launcher_keys).unwrap_or_default();
     extension
@@ -164,30 +168,70 @@ pub fn judge_client(alone: bool, results: Results) -> Results {
 
 /// As [`judge_client`], with what the client has learned of its store.
 pub fn judge_client_with(alone: bool, results: Results, store: &StoreFacts) -> Results {
-    let clients = [Client {
+    judge_client_extended(alone, results, &mut SummaryExtension::default(), store)
+}
+
+/// As [`judge_client_with`]. It also checks the reads of members in `extension`, and puts a violation there.
+pub fn judge_client_extended(
+    alone: bool,
+    results: Results,
+    extension: &mut SummaryExtension,
+    store: &StoreFacts,
+) -> Results {
+    let mut clients = [Client {
         name: "the client".into(),
         results,
-        extension: SummaryExtension::default(),
+        extension: mem::take(extension),
         foreign: None,
     }];
-    let results = &clients[0].results;
-    let mut summary = results.summary.clone();
-    let mut judgement = results.facts.as_ref().map(judge).unwrap_or_default();
+    let mut summary = clients[0].results.summary.clone();
+    let mut judgement = clients[0]
+        .results
+        .facts
+        .as_ref()
+        .map(judge)
+        .unwrap_or_default();
     store.sharpen(&mut judgement);
-    let facts = alone.then(|| {
-        summary.linearizability = linearizability(&clients);
-        summary.audit = audit(&clients, results.latency.start_nanos());
-        run_facts(&clients, &results.series, &summary)
-    });
-    judgement.add(judge_run(facts.as_ref()));
-    judgement.add(judge_latencies(&latency_facts(
-        &summary,
-        &results.latency.total(),
-    )));
+    if alone {
+        let histories = CheckedHistories::of(&clients, missing_clients(&clients).is_none());
+        histories.store(&mut summary, &mut clients[0].extension);
+        let facts = run_facts(&clients, &clients[0].results.series, &summary);
+        judgement.add(judge_together(&facts, &histories));
+    } else {
+        judgement.add(judge_run(None));
+        judgement.add(judge_members(None));
+    }
+    let [client] = clients;
+    let latencies = client.results.latency.total();
+    judgement.add(judge_latencies(&latency_facts(&summary, &latencies)));
     excuse_short_window(&mut judgement, &summary);
     summary.judge(judgement);
-    let [Client { results, .. }] = clients;
-    Results { summary, ..results }
+    *extension = client.extension;
+    Results {
+        summary,
+        ..client.results
+    }
+}
+
+/// Applies the rules for all clients together.
+fn judge_together(facts: &RunFacts, histories: &CheckedHistories) -> Judgement {
+    let mut judgement = judge_run(Some(facts));
+    let linearizability = histories.linearizability.as_ref();
+    judgement.note_deleted_records(linearizability.map_or(0, Linearizability::deleted_records));
+    let members = histories.member_reads.as_ref().map(|reads| MemberFacts {
+        reads,
+        violation: histories.member_violation.as_ref(),
+    });
+    judgement.add(judge_members(members.as_ref()));
+    judgement
+}
+
+/// The gets of the members' readers. The servers count them, and the clients' figures leave them out.
+fn reader_gets(clients: &[Client]) -> u64 {
+    let reads = clients
+        .iter()
+        .filter_map(|it| it.extension.member_reads.as_ref());
+    reads.map(|reads| reads.sent()).sum()
 }
 
 /// The events that run-cluster.sh has added to an earlier summary of this run.
@@ -199,7 +243,9 @@ fn events(dir: &Path) -> Option<serde_json::Value> {
 fn of_the_clients(clients: &[Client]) -> Judgement {
     let mut findings = united(clients, |it| &it.findings, |it| &mut it.reason);
     let is_of_a_store = |reason: &str| UNCHECKED_OF_STORES.iter().any(|it| reason.ends_with(it));
-    findings.retain(|it| is_of_a_client(&it.rule) || is_of_a_store(&it.reason));
+    findings.retain(|it| {
+        is_of_a_client(&it.rule) || it.rule == PLANNED_FAULTS || is_of_a_store(&it.reason)
+    });
     let mut checked = united(clients, |it| &it.checked, |it| &mut it.on);
     checked.retain(|it| is_of_a_client(&it.rule));
     Judgement { findings, checked }
@@ -271,7 +317,11 @@ fn missing_servers(summary: &Summary, servers: &[Option<ServerTotals>]) -> Optio
 }
 
 /// The totals of servers that do not fit what all clients together counted.
-fn wrong_totals(summary: &Summary, servers: &[Option<ServerTotals>]) -> Vec<String> {
+fn wrong_totals(
+    summary: &Summary,
+    servers: &[Option<ServerTotals>],
+    reader_gets: u64,
+) -> Vec<String> {
     let cluster = summary.cluster.as_ref();
     let is_certain = !cluster.is_some_and(ClusterFigures::has_retries);
     if !is_certain || summary.per_server.len() != servers.len() {
@@ -286,10 +336,12 @@ fn wrong_totals(summary: &Summary, servers: &[Option<ServerTotals>]) -> Vec<Stri
         if cluster.is_some() && served.has_connections {
             return None;
         }
+        let mut unknown = part.unknown;
+        unknown.gets += reader_gets;
         counts_do_not_fit(&Account {
             name: format!("{} ({})", part.address, served.name),
             answered: part.answered,
-            unknown: part.unknown,
+            unknown,
             served: Some(served.kinds),
             is_lost: false,
         })
@@ -325,12 +377,12 @@ fn run_facts(clients: &[Client], series: &Series, summary: &Summary) -> RunFacts
         increments: summary.increments,
         machines: machines(clients, summary),
         has_emulated_links: summary.testbed().is_some(),
-        served: served(summary),
+        served: served(summary, reader_gets(clients)),
     }
 }
 
 /// The servers' own counts of the window. There are none after resent requests or lost connections.
-fn served(summary: &Summary) -> Vec<ServedFacts> {
+fn served(summary: &Summary, reader_gets: u64) -> Vec<ServedFacts> {
     let has_retries = { summary.cluster.as_ref() }.is_some_and(ClusterFigures::has_retries);
     let is_long = summary.measured_secs >= COUNTED_SECS_MIN;
     // The servers' counts are of one client's window, and in a run by count each client has its own.
@@ -341,14 +393,15 @@ fn served(summary: &Summary) -> Vec<ServedFacts> {
     // Fills are not counted by server, and servers differ in their hit rates.
     let is_even = counts.fills == 0 || summary.per_server.len() == 1;
     // A server has executed what is still on its way to the clients, and is asked a moment after the window's begin or end.
-    let on_their_way = summary.in_progress_mean / summary.measured_secs.max(1.0);
+    let uncounted =
+        (summary.in_progress_mean + reader_gets as f64) / summary.measured_secs.max(1.0);
     let served = |part: &ServerFigures| {
         let answered = each * part.ops_per_sec;
         Some(ServedFacts {
             address: part.address.clone(),
             answered,
             served: part.told?.served_per_sec?,
-            slack: on_their_way + ASKED_LATE_SECS * answered / summary.measured_secs.max(1.0),
+            slack: uncounted + ASKED_LATE_SECS * answered / summary.measured_secs.max(1.0),
         })
     };
     let parts = summary
@@ -356,94 +409,6 @@ fn served(summary: &Summary) -> Vec<ServedFacts> {
         .iter()
         .filter(|_| is_long && is_one_window && is_even && !has_retries);
     parts.filter_map(served).collect()
-}
-
-/// Checks all clients' histories together, if they recorded some.
-fn linearizability(clients: &[Client]) -> Option<Linearizability> {
-    let parts = || {
-        clients
-            .iter()
-            .filter_map(|client| client.results.summary.linearizability.as_ref())
-    };
-    let mut checked = Linearizability {
-        share: parts().next()?.share,
-        left_out: parts().map(|part| part.left_out).sum(),
-        cut_nanos: parts().filter_map(|part| part.cut_nanos).min(),
-        ..Linearizability::default()
-    };
-    // Without one client's writes nobody knows what the others could read.
-    if missing_clients(clients).is_none() {
-        let testimonies: Vec<_> = clients.iter().filter_map(testimony).collect();
-        checked.check_with_keys(&testimonies, &keys(&clients[0].results.summary));
-    }
-    Some(checked)
-}
-
-/// Checks what all clients found against what all of them wrote, if they were asked to.
-fn audit(clients: &[Client], begin_nanos: u64) -> Option<Audit> {
-    let results = || clients.iter().map(|client| &client.results);
-    let mut parts = results().filter_map(|results| results.summary.audit.as_ref());
-    let mut audit = Audit {
-        records: None,
-        lost: 0,
-        examples: Vec::new(),
-        ..parts.next()?.clone()
-    };
-    parts.for_each(|part| audit.add(part));
-    let first = &clients[0].results.summary;
-    // Without one client's writes nobody knows what another may find.
-    if missing_clients(clients).is_none() {
-        let witnessed: Vec<_> = clients.iter().filter_map(witnessed).collect();
-        audit.check(&witnessed, begin_nanos, keys(first));
-    }
-    Some(audit)
-}
-
-fn witnessed(client: &Client) -> Option<CheckedClient<'_>> {
-    Some(CheckedClient {
-        client: &client.name,
-        bound_nanos: bound_nanos(&client.results.summary),
-        testimony: client.results.audit.as_ref()?,
-    })
-}
-
-/// Gives the key of a record in this run, with its prefix.
-fn keys(summary: &Summary) -> impl Fn(u64) -> String {
-    let prefix = summary
-        .workload
-        .get("key_prefix")
-        .map_or("", String::as_str);
-    let key = key_of(key_style(&summary.workload));
-    move |record| format!("{prefix}{}", key(record))
-}
-
-/// How the workload calls keys.
-fn key_style(workload: &BTreeMap<String, String>) -> KeyStyle {
-    let style = workload.get("key_style");
-    style
-        .and_then(|style| style.parse().ok())
-        .unwrap_or_default()
-}
-
-/// How the key of a record is called.
-pub fn key_of(style: KeyStyle) -> impl Fn(u64) -> String {
-    move |record| String::from_utf8_lossy(KeyBuf::new(style, record).as_bytes()).into_owned()
-}
-
-fn bound_nanos(summary: &Summary) -> u64 {
-    (summary.clock.bound_secs * 1e9).ceil() as u64
-}
-
-fn testimony(client: &Client) -> Option<ClientHistory<'_>> {
-    let Results {
-        summary, history, ..
-    } = &client.results;
-    Some(ClientHistory {
-        client: &client.name,
-        rows: history.as_ref()?,
-        bound_nanos: bound_nanos(summary),
-        cut_nanos: summary.linearizability.as_ref()?.cut_nanos,
-    })
 }
 
 /// Clients that the run had, by the flag `client`, and that left no results.

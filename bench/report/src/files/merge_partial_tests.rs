@@ -4,6 +4,7 @@ use super::tests::Run;
 use super::*;
 use crate::files::summary::tests::example;
 use crate::history::audit;
+use crate::history::audit::Audit;
 use crate::history::history_row::RowOperation;
 use crate::history::history_row::tests::row;
 use crate::measurement::counts::Kinds;

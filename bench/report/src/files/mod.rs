@@ -11,6 +11,7 @@ pub mod directory;
 pub mod extension;
 mod gather;
 mod gather_cpu;
+mod histories;
 pub mod host;
 pub mod latency_log;
 mod latency_table;
@@ -31,6 +32,7 @@ mod verdict_lines;
 
 use std::fs;
 use std::io;
+use std::iter::repeat;
 use std::path::Path;
 
 use batchkv_telemetry::Series as Samples;
@@ -40,8 +42,8 @@ use crate::history::history_row::{self as history, HistoryRow};
 use crate::verdict::Facts;
 
 use directory::{
-    AUDIT_FILE, HISTORY_FILE, LATENCY_FILE, NODES_FILE, PERCENTILES_FILE, RESOURCES_FILE,
-    ReadError, SERIES_FILE, SUMMARY_FILE, parse,
+    AUDIT_FILE, HISTORY_FILE, LATENCY_FILE, MEMBER_HISTORY_FILE, NODES_FILE, PERCENTILES_FILE,
+    RESOURCES_FILE, ReadError, SERIES_FILE, SUMMARY_FILE, parse,
 };
 use extension::SummaryExtension;
 use latency_log::LatencyLog;
@@ -101,8 +103,13 @@ impl Results {
             put(RESOURCES_FILE, table.as_bytes());
         }
         if let Some(history) = &self.history {
-            let table = stamped(stamp, &history::to_csv(history));
-            put(HISTORY_FILE, table.as_bytes());
+            let members = extension.history_members.iter().copied();
+            let table = history::to_placed_csv(history.iter().zip(members.chain(repeat(None))));
+            put(HISTORY_FILE, stamped(stamp, &table).as_bytes());
+        }
+        if let Some(rows) = &extension.member_history {
+            let table = history::to_placed_csv(rows.iter().map(|it| (&it.row, it.member)));
+            put(MEMBER_HISTORY_FILE, stamped(stamp, &table).as_bytes());
         }
         if let Some(audit) = &self.audit {
             put(AUDIT_FILE, audit.to_json().as_bytes());

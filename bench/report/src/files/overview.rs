@@ -28,6 +28,7 @@ pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut
         return;
     }
     verdict_lines::write_short(summary, lines);
+    violation(extension, lines);
     if summary.ops_per_sec > 0.0 {
         figures(summary, extension, lines);
     }
@@ -50,9 +51,36 @@ fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     }
     deployment(summary, lines);
     checks(summary, lines);
+    member_reads(extension, lines);
     let cluster = summary.cluster.iter();
     for cluster in cluster.filter(|cluster| cluster.has_retries()) {
         lines.add("cluster", cluster.retries_in_words());
+    }
+}
+
+/// One line for each operation that proves a wrong answer.
+pub(super) fn violation(extension: &SummaryExtension, lines: &mut Lines) {
+    let Some(violation) = &extension.violation else {
+        return;
+    };
+    let key = &violation.key;
+    lines.add(
+        "violation",
+        format!("these operations on key '{key}' contradict each other:"),
+    );
+    let server = if extension.member_reads.is_some() {
+        "member"
+    } else {
+        "server"
+    };
+    for line in violation.lines(server) {
+        lines.add("", line);
+    }
+}
+
+pub(super) fn member_reads(extension: &SummaryExtension, lines: &mut Lines) {
+    if let Some(reads) = &extension.member_reads {
+        lines.add("members", reads.words());
     }
 }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::history::value::ValueId;
+use crate::history::violation::{ShownOperation, Violation};
 use crate::text::grouped;
 
 /// The number of losses that are described in words.
@@ -122,8 +123,8 @@ impl Audit {
                     continue;
                 };
                 records.push(record);
-                if let Some(words) = lost_words(last, found, witnessed, begin_nanos) {
-                    lost.push((record, words));
+                if let Some(loss) = Loss::of(last, found, witnessed) {
+                    lost.push((record, loss.in_words(begin_nanos)));
                 }
             }
         }
@@ -179,52 +180,97 @@ fn last_written<'a>(witnessed: &[CheckedClient<'a>]) -> BTreeMap<u64, Last<'a>> 
     last
 }
 
-/// Describes the loss if a record with this value has lost its last acknowledged write; else `None`.
-fn lost_words(
-    last: &Last<'_>,
-    found: Option<(u16, u64)>,
+/// The loss of the first record that has one, as data.
+pub(crate) fn first_loss(
     witnessed: &[CheckedClient<'_>],
-    begin_nanos: u64,
-) -> Option<String> {
-    let (sent, client) = last.sent?;
-    let secs = |nanos: u64| (nanos as f64 - begin_nanos as f64) / NANOS_PER_SEC;
-    let is_before = |over: &u64| *over < sent;
-    let there = match found {
-        None => match last.deleted_nanos {
-            None => "no value, and no client deleted it".into(),
-            deleted => {
-                let over = deleted.filter(is_before)?;
+    window_start: u64,
+    key_of: impl Fn(u64) -> String,
+) -> Option<Violation> {
+    let last = last_written(witnessed);
+    let found = witnessed.iter().flat_map(|own| &own.testimony.found);
+    let losses = found.filter_map(|&(record, found)| {
+        Some((record, Loss::of(last.get(&record)?, found, witnessed)?))
+    });
+    let (record, loss) = losses.min_by_key(|(record, _)| *record)?;
+    let (earlier, read) = match loss.found {
+        Some(value) => (format!("wrote {value}"), format!("the audit read {value}")),
+        None => (
+            "deleted it".to_owned(),
+            "the audit found nothing".to_owned(),
+        ),
+    };
+    let earlier = loss
+        .ended
+        .map(|(nanos, _)| ShownOperation::write(earlier).between(None, Some(nanos), window_start));
+    let lost = ShownOperation::write("changed it, and was acknowledged".to_owned());
+    let lost = lost.between(Some(loss.sent_nanos), None, window_start);
+    let operations = earlier
+        .into_iter()
+        .chain([lost, ShownOperation::read(read)]);
+    Some(Violation::new(
+        "lost-writes",
+        key_of(record),
+        operations.collect(),
+    ))
+}
+
+/// A record that has lost its last acknowledged write.
+struct Loss<'a> {
+    /// When that write was sent at the earliest, and its client.
+    sent_nanos: u64,
+    client: &'a str,
+    found: Option<ValueId>,
+    /// When the write of the found value or the last delete had ended, and the write's client. `None` for the loaded value, and
+    /// for a record that no client has deleted.
+    ended: Option<(u64, &'a str)>,
+}
+
+impl<'a> Loss<'a> {
+    /// `None` if a record may have this value.
+    fn of(
+        last: &Last<'a>,
+        found: Option<(u16, u64)>,
+        witnessed: &[CheckedClient<'a>],
+    ) -> Option<Self> {
+        let (sent_nanos, client) = last.sent?;
+        let ended = match found {
+            None => last.deleted_nanos.map(|nanos| (nanos, "")),
+            Some((_, 0)) => None,
+            Some((writer, sequence)) => Some(witnessed.iter().find_map(|own| {
+                let mut writers = own.testimony.writers.iter();
+                let over = writers.find(|it| it.writer == writer)?.over_by(sequence)?;
+                Some((over.saturating_add(own.bound_nanos), own.client))
+            })?),
+        };
+        let is_lost = ended.is_none_or(|(nanos, _)| nanos < sent_nanos);
+        is_lost.then(|| Self {
+            sent_nanos,
+            client,
+            found: found.map(|(writer, sequence)| ValueId::new(writer, sequence)),
+            ended,
+        })
+    }
+
+    fn in_words(&self, begin_nanos: u64) -> String {
+        let secs = |nanos: u64| (nanos as f64 - begin_nanos as f64) / NANOS_PER_SEC;
+        let there = match (self.found, self.ended) {
+            (None, None) => "no value, and no client deleted it".to_owned(),
+            (None, Some((over, _))) => {
                 format!(
                     "no value, and its last delete had ended by {:.3} s",
                     secs(over)
                 )
             }
-        },
-        Some((_, 0)) => "the loaded value".into(),
-        Some((writer, sequence)) => {
-            let (over, whose) = witnessed.iter().find_map(|own| {
-                let marks = own
-                    .testimony
-                    .writers
-                    .iter()
-                    .find(|marks| marks.writer == writer)?;
-                Some((
-                    marks.over_by(sequence)?.saturating_add(own.bound_nanos),
-                    own.client,
-                ))
-            })?;
-            is_before(&over).then(|| {
-                format!(
-                    "{} of {whose}, which had ended by {:.3} s",
-                    ValueId::new(writer, sequence),
-                    secs(over)
-                )
-            })?
-        }
-    };
-    Some(format!(
-        "a write or delete of {client} that was sent {:.3} s after the measured window's start was acknowledged, but \
-         the record has {there}",
-        secs(sent)
-    ))
+            (Some(value), None) => value.to_string(),
+            (Some(value), Some((over, whose))) => {
+                format!("{value} of {whose}, which had ended by {:.3} s", secs(over))
+            }
+        };
+        format!(
+            "a write or delete of {} that was sent {:.3} s after the measured window's start was acknowledged, but \
+             the record has {there}",
+            self.client,
+            secs(self.sent_nanos)
+        )
+    }
 }

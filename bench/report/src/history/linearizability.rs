@@ -2,17 +2,23 @@
 //!
 //! Warm-up and window are one history, the closing batches another. A history contains all writes of its part. So if a read
 //! returns a value that was not written in the part, the value is older: its write had ended before the first operation of the
-//! part began. With several clients, instants are widened by the error bounds of their clocks. When a worker's memory was full,
-//! later writes are missing in the history. Reads that ended after that time may return them, and are left out.
+//! part began, unless its outcome is unknown. With several clients, instants are widened by the error bounds of their clocks.
+//! When a worker's memory was full, later writes are missing in the history. Reads that ended after that time may return them,
+//! and are left out.
+//!
+//! A get that finds nothing does not tell which delete it has seen. So such gets are left out if their record has a delete.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use batchkv_workload::history::{Action, Event, check, shortest_violation};
+use batchkv_workload::history::Action;
 use serde::{Deserialize, Serialize};
 
-use crate::history::history_row::{HistoryRow, RowOperation, Section};
-use crate::history::value::ValueId;
+use crate::history::history_row::{HistoryRow, RowOperation, Section, Status};
+use crate::history::record_history::{KeyOf, RecordHistories, RecordHistory, RecordedEvent};
+use crate::history::violation::Violation;
 use crate::measurement::statistics::median;
+
+const RULE: &str = "not-linearizable";
 
 /// The recorded operations of one client.
 #[derive(Debug, Clone)]
@@ -24,6 +30,12 @@ pub struct ClientHistory<'a> {
     pub bound_nanos: u64,
     /// When its memory for the window's operations was full.
     pub cut_nanos: Option<u64>,
+}
+
+/// A client's history with the member of each row, as far as that is known.
+pub(crate) struct PlacedHistory<'a> {
+    pub(crate) history: ClientHistory<'a>,
+    pub(crate) members: &'a [Option<u16>],
 }
 
 /// The results for a run's recorded histories.
@@ -41,19 +53,30 @@ pub struct Linearizability {
     pub closing: Option<SectionChecked>,
 }
 
-/// Gives the key of a record.
-type KeyOf<'a> = &'a dyn Fn(u64) -> String;
-
 impl Linearizability {
     /// Checks the recorded operations of all clients.
     pub fn check(&mut self, testimonies: &[ClientHistory<'_>]) {
-        self.check_with_keys(testimonies, &|record| record.to_string());
+        self.check_placed(&unplaced(testimonies), &|record| record.to_string(), 0);
     }
 
-    /// As [`check`](Self::check). A violation names its key, if that is not the record's number.
-    pub(crate) fn check_with_keys(&mut self, testimonies: &[ClientHistory<'_>], key_of: KeyOf<'_>) {
-        self.window = Some(check_section(Section::Window, testimonies, key_of));
-        self.closing = Some(check_section(Section::Closing, testimonies, key_of));
+    /// As [`check`](Self::check). Returns the [first violation](Self::violation) as data.
+    pub(crate) fn check_placed(
+        &mut self,
+        clients: &[PlacedHistory<'_>],
+        key_of: KeyOf<'_>,
+        window_start: u64,
+    ) -> Option<Violation> {
+        let (window, of_window) = check_section(Section::Window, clients, key_of, window_start);
+        let (closing, of_closing) = check_section(Section::Closing, clients, key_of, window_start);
+        self.window = Some(window);
+        self.closing = Some(closing);
+        of_closing.or(of_window)
+    }
+
+    /// The number of records whose gets without a value were left out.
+    pub(crate) fn deleted_records(&self) -> u64 {
+        let parts = [&self.window, &self.closing].into_iter().flatten();
+        parts.map(|part| part.deleted_records).max().unwrap_or(0)
     }
 
     /// The number of operations that were checked.
@@ -95,7 +118,7 @@ pub struct SectionChecked {
     pub operations: u64,
     /// The number of their records.
     pub records: u64,
-    /// The number of records that were left out because they had a delete.
+    /// The number of records that had a delete. Their gets that found nothing were left out.
     pub deleted_records: u64,
     /// The number of recorded operations that were left out because they came after the moment when memory was full.
     pub behind_cut: u64,
@@ -107,176 +130,100 @@ pub struct SectionChecked {
     pub violation: Option<String>,
 }
 
-/// An operation of a history, with its origin.
-#[derive(Debug, Clone, Copy)]
-struct RecordedEvent<'a> {
-    event: Event,
-    client: &'a str,
-    row: &'a HistoryRow,
-}
-
 /// Checks all records of one part.
 pub fn check_part(part: Section, testimonies: &[ClientHistory<'_>]) -> SectionChecked {
-    check_section(part, testimonies, &|record| record.to_string())
+    let key_of = |record: u64| record.to_string();
+    check_section(part, &unplaced(testimonies), &key_of, 0).0
+}
+
+fn unplaced<'a>(histories: &[ClientHistory<'a>]) -> Vec<PlacedHistory<'a>> {
+    let unplaced = |history: &ClientHistory<'a>| PlacedHistory {
+        history: history.clone(),
+        members: &[],
+    };
+    histories.iter().map(unplaced).collect()
 }
 
 fn check_section(
     part: Section,
-    testimonies: &[ClientHistory<'_>],
+    clients: &[PlacedHistory<'_>],
     key_of: KeyOf<'_>,
-) -> SectionChecked {
+    window_start: u64,
+) -> (SectionChecked, Option<Violation>) {
     let mut checked = SectionChecked::default();
-    let deleted = deleted_records(part, testimonies);
-    checked.deleted_records = deleted.len() as u64;
-    let cuts = testimonies.iter().filter(|_| part == Section::Window);
-    let cut = cuts.filter_map(|t| Some(t.cut_nanos?.saturating_sub(t.bound_nanos)));
-    let cut = cut.min().unwrap_or(u64::MAX);
-    let mut records: BTreeMap<u64, Vec<RecordedEvent<'_>>> = BTreeMap::new();
-    for testimony in testimonies {
-        let rows = testimony.rows.iter().filter(|row| row.part == part);
-        for row in rows.filter(|row| !deleted.contains(&row.record)) {
-            let Some(event) = event(row, testimony.bound_nanos) else {
+    let histories = histories(part, clients, &mut checked);
+    let events = || histories.iter().flat_map(|history| &history.events);
+    let begin = events().map(|told| told.event.sent).min().unwrap_or(0);
+    let earlier = rows(clients).filter(|row| row.part < part && row.status == Status::Unknown);
+    let unending: BTreeSet<u64> = earlier.filter_map(|row| Some(row.value()?.0)).collect();
+    let earlier_end = |value| (!unending.contains(&value)).then_some(begin.saturating_sub(1));
+    let mut violation = None;
+    for history in &histories {
+        checked.operations += history.events.len() as u64;
+        checked.ordered_pairs += ordered_pairs(&history.events);
+        if violation.is_some() {
+            continue;
+        }
+        let shortest = history.shortest_violation(earlier_end);
+        if !shortest.is_empty() {
+            checked.violation = Some(history.in_words(&shortest, key_of));
+            violation = Some(history.violation(RULE, &shortest, key_of, window_start));
+        }
+    }
+    checked.records = histories.len() as u64;
+    let length = |row: &HistoryRow| Some(row.answered_nanos?.saturating_sub(row.queued_nanos));
+    checked.median_interval_us = median(events().filter_map(|told| length(told.row))) / 1e3;
+    (checked, violation)
+}
+
+fn rows<'a>(clients: &[PlacedHistory<'a>]) -> impl Iterator<Item = &'a HistoryRow> {
+    clients.iter().flat_map(|client| client.history.rows)
+}
+
+/// The history of each record in this part. It counts in `checked` what it leaves out.
+fn histories<'a>(
+    part: Section,
+    clients: &[PlacedHistory<'a>],
+    checked: &mut SectionChecked,
+) -> Vec<RecordHistory<'a>> {
+    // A delete of an earlier part may take effect late.
+    let deletes = rows(clients).filter(|row| row.part <= part && row.kind == RowOperation::Delete);
+    let deleted: BTreeSet<u64> = deletes.map(|row| row.record).collect();
+    let of_part = rows(clients).filter(|row| row.part == part);
+    let records: BTreeSet<u64> = of_part.map(|row| row.record).collect();
+    checked.deleted_records = deleted.intersection(&records).count() as u64;
+    let cut_of = |it: &ClientHistory<'_>| Some(it.cut_nanos?.saturating_sub(it.bound_nanos));
+    let cuts = clients.iter().filter_map(|client| cut_of(&client.history));
+    let cut = cuts.min().filter(|_| part == Section::Window);
+    let mut histories = RecordHistories::default();
+    for PlacedHistory { history, members } in clients {
+        for (index, row) in history.rows.iter().enumerate() {
+            if row.part != part || (row.status == Status::Missing && deleted.contains(&row.record))
+            {
                 continue;
-            };
-            if is_read(&event) && event.answered >= Some(cut) {
+            }
+            let end = row.answered_nanos.map(|nanos| nanos + history.bound_nanos);
+            if row.kind == RowOperation::Get && cut.is_some() && end >= cut {
                 checked.behind_cut += 1;
                 continue;
             }
-            let client = testimony.client;
-            let told = RecordedEvent { event, client, row };
-            records.entry(row.record).or_default().push(told);
+            let member = members.get(index).copied().flatten();
+            histories.add(history.client, row, member, history.bound_nanos);
         }
     }
-    let begin = records.values().flatten().map(|told| told.event.sent).min();
-    for history in records.values_mut() {
-        known_once(history);
-        checked.add(history, begin.unwrap_or(0), key_of);
-    }
-    checked.records = records.len() as u64;
-    let lengths = records.values().flatten().filter_map(|told| {
-        let row = told.row;
-        Some(row.answered_nanos?.saturating_sub(row.queued_nanos))
-    });
-    checked.median_interval_us = median(lengths) / 1e3;
-    checked
-}
-
-fn deleted_records(part: Section, testimonies: &[ClientHistory<'_>]) -> BTreeSet<u64> {
-    let rows = testimonies.iter().flat_map(|testimony| testimony.rows);
-    let deletes = rows.filter(|row| row.part == part && row.kind == RowOperation::Delete);
-    deletes.map(|row| row.record).collect()
-}
-
-/// A row in the checker's form; `None` for a read without an answer, which proves nothing.
-fn event(row: &HistoryRow, bound_nanos: u64) -> Option<Event> {
-    let value = row.value().map(|value| value.0);
-    let action = match row.kind {
-        RowOperation::Get => Action::Read(value),
-        _ => Action::Write(value?),
-    };
-    let answered = row.answered_nanos.map(|nanos| nanos + bound_nanos);
-    let says = row.kind == RowOperation::Put || answered.is_some();
-    says.then(|| Event {
-        action,
-        sent: row.queued_nanos.saturating_sub(bound_nanos),
-        answered,
-    })
-}
-
-fn is_read(event: &Event) -> bool {
-    matches!(event.action, Action::Read(_))
-}
-
-/// Removes duplicate writes: a write of a lost batch may have been answered before, and then the answered one counts.
-fn known_once(history: &mut Vec<RecordedEvent<'_>>) {
-    let write = |told: &RecordedEvent<'_>| match told.event.action {
-        Action::Write(value) => Some(value),
-        Action::Read(_) => None,
-    };
-    let answered = |told: &&RecordedEvent<'_>| told.event.answered.is_some();
-    let known: BTreeSet<u64> = history.iter().filter(answered).filter_map(write).collect();
-    history.retain(|told| {
-        let doubt = told.event.answered.is_none();
-        !(doubt && write(told).is_some_and(|value| known.contains(&value)))
-    });
-}
-
-/// The writes of values that were read but not written in this history. They had ended before `begin`.
-fn writes_before(history: &[RecordedEvent<'_>], begin: u64) -> Vec<Event> {
-    let (mut read, mut written) = (BTreeSet::new(), BTreeSet::new());
-    for told in history {
-        match told.event.action {
-            Action::Read(Some(value)) => read.insert(value),
-            Action::Write(value) => written.insert(value),
-            Action::Read(None) => false,
-        };
-    }
-    let before = |&value: &u64| Event {
-        action: Action::Write(value),
-        sent: 0,
-        answered: Some(begin.saturating_sub(1)),
-    };
-    read.difference(&written).map(before).collect()
-}
-
-impl SectionChecked {
-    fn add(&mut self, history: &[RecordedEvent<'_>], begin: u64, key_of: KeyOf<'_>) {
-        self.operations += history.len() as u64;
-        self.ordered_pairs += ordered_pairs(history);
-        let mut events = writes_before(history, begin);
-        events.extend(history.iter().map(|told| told.event));
-        if self.violation.is_none() && check(&events).is_err() {
-            self.violation = Some(in_words(&shortest_violation(&events), history, key_of));
-        }
-    }
+    histories.finish()
 }
 
 /// The number of pairs of a write and a read that was sent after the write's answer had arrived.
 fn ordered_pairs(history: &[RecordedEvent<'_>]) -> u64 {
-    let (reads, writes): (Vec<&RecordedEvent<'_>>, Vec<&RecordedEvent<'_>>) =
-        history.iter().partition(|told| is_read(&told.event));
+    let is_read = |told: &&RecordedEvent<'_>| matches!(told.event.action, Action::Read(_));
+    let (reads, writes): (Vec<&RecordedEvent<'_>>, Vec<_>) = history.iter().partition(is_read);
     let ends = writes.iter().filter_map(|told| told.event.answered);
     let mut ends: Vec<u64> = ends.collect();
     ends.sort_unstable();
     let before =
         |told: &&RecordedEvent<'_>| ends.partition_point(|end| *end < told.event.sent) as u64;
     reads.iter().map(before).sum()
-}
-
-/// A violation as text, event by event, in milliseconds since the first recorded event.
-fn in_words(events: &[Event], history: &[RecordedEvent<'_>], key_of: KeyOf<'_>) -> String {
-    let sent = history.iter().filter(|told| events.contains(&told.event));
-    let begin = sent.map(|told| told.event.sent).min().unwrap_or(0);
-    let ms = |nanos: u64| nanos.saturating_sub(begin) as f64 / 1e6;
-    let describe = |event: &Event| {
-        let value = match event.action {
-            Action::Read(None) => "found nothing".into(),
-            Action::Read(Some(value)) => format!("read {}", ValueId(value)),
-            Action::Write(value) => format!("wrote {}", ValueId(value)),
-        };
-        let Some(told) = history.iter().find(|told| told.event == *event) else {
-            return format!("{value} before the first of these operations");
-        };
-        let RecordedEvent { client, row, .. } = told;
-        let end = event.answered.map_or("and was not answered".into(), |end| {
-            format!("to {:.3} ms", ms(end))
-        });
-        format!(
-            "{value} from {:.3} {end} ({client}, worker {}, batch {}, position {})",
-            ms(event.sent),
-            row.worker,
-            row.batch,
-            row.position
-        )
-    };
-    let words: Vec<String> = events.iter().map(describe).collect();
-    let record = history.first().map_or(0, |told| told.row.record);
-    let words = words.join("; ");
-    let key = key_of(record);
-    if key == record.to_string() {
-        return format!("record {record}: {words}");
-    }
-    format!("record {record} (key '{key}'): {words}")
 }
 
 #[cfg(test)]
@@ -365,23 +312,40 @@ mod tests {
         assert_eq!(check_part(Section::Closing, &both).violation, None);
     }
 
+    fn of_window(mut row: HistoryRow) -> HistoryRow {
+        row.part = Section::Window;
+        row
+    }
+
     #[test]
-    fn records_with_deletes_are_left_out() {
-        let delete = row(RowOperation::Delete, None, (45, None));
-        let rows = [put(1, 10, 20), put(2, 30, 40), delete, get(1, 50, 60)];
-        let checked = checked(&rows);
-        assert_eq!(
-            (checked.violation, checked.deleted_records, checked.records),
-            (None, 1, 0)
-        );
+    fn an_unknown_write_of_the_window_may_take_effect_in_the_closing_batches() {
+        let mut rows = vec![put(5, 100, 110), get(2, 120, 130)];
+        assert!(checked(&rows).violation.is_some());
+        rows.push(of_window(row(RowOperation::Put, Some(2), (30, None))));
+        assert_eq!(checked(&rows).violation, None);
+        rows.extend([put(6, 140, 150), get(2, 160, 170)]);
+        assert!(checked(&rows).violation.is_some());
+    }
+
+    #[test]
+    fn a_delete_excuses_only_gets_that_find_nothing() {
+        let miss = row(RowOperation::Get, None, (50, Some(60)));
+        let unknown_delete = of_window(row(RowOperation::Delete, None, (5, None)));
+        let mut rows = vec![put(1, 10, 20), miss];
+        assert!(checked(&rows).violation.is_some());
+        rows.push(unknown_delete);
+        let excused = checked(&rows);
+        assert_eq!((excused.violation, excused.deleted_records), (None, 1));
+        rows.extend([
+            row(RowOperation::Delete, Some(2), (30, Some(40))),
+            get(1, 70, 80),
+        ]);
+        let words = checked(&rows).violation.unwrap();
+        assert!(words.contains("; deleted it from"), "{words}");
     }
 
     #[test]
     fn reads_behind_full_memory_are_left_out() {
-        let of_window = |mut row: HistoryRow| {
-            row.part = Section::Window;
-            row
-        };
         // The read's value was written at 50, when memory was full.
         let rows = [put(1, 10, 20), get(1, 30, 40), get(7, 60, 70)].map(of_window);
         let mut one = testimony(&rows);

@@ -4,6 +4,7 @@ pub mod clock_offset;
 pub mod cluster;
 pub mod counts;
 pub mod latency;
+pub mod pauses;
 pub mod statistics;
 
 /// Adds the named fields of one value to those of another.

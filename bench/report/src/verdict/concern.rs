@@ -78,8 +78,8 @@ mod tests {
         let store = StoreFacts {
             hides_evictions: true,
             has_moved_keys: true,
-            may_restart: false,
             leftover: Some(Leftover::Surplus(7)),
+            ..StoreFacts::default()
         };
         let mut judgement = Judgement::default();
         store.sharpen(&mut judgement);

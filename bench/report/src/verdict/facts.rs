@@ -9,6 +9,8 @@ use hdrhistogram::Histogram;
 use crate::files::cluster::ClusterFigures;
 use crate::history::audit::Audit;
 use crate::history::increments::IncrementAudit;
+use crate::history::member_reads::MemberReads;
+use crate::history::violation::Violation;
 use crate::measurement::clock_offset::Rate;
 use crate::measurement::counts::{Account, Checks, Counts, Kinds, Offered};
 use crate::measurement::latency::LatencyMicros;
@@ -106,6 +108,12 @@ pub(crate) struct LatencyFacts<'a> {
     pub(crate) totals: &'a Histogram<u64>,
     pub(crate) window_secs: f64,
     pub(crate) is_open_loop: bool,
+}
+
+/// The reads of all members.
+pub(crate) struct MemberFacts<'a> {
+    pub(crate) reads: &'a MemberReads,
+    pub(crate) violation: Option<&'a Violation>,
 }
 
 /// A server's operations a second in the window.

@@ -9,13 +9,14 @@
 //! ```text
 //! rules      the table: name, verdict, check, and when there is a finding
 //! answers    checks of values, histories, refusals, unknown outcomes, the counts of client and server
+//! members    the check of each member's own answers
 //! updates    checks of increments and compare-and-sets
 //! workload   checks of mix, skew, misses, settings, offered rate
 //! timing     checks of stalls, clocks, windows, latencies, steadiness
 //! stutter    checks of programs that stop again and again
 //! hidden_stalls  the check of a closed loop's percentiles
 //! resources  checks of threads, machines, links, replicas
-//! store      what sharpens rules afterwards: records of earlier runs, evictions that are not counted
+//! store      what sharpens rules afterwards: records of earlier runs, evictions that are not counted, planned faults
 //! concern    whether a finding is a doubt or a setting
 //! causes     the findings that a user should read first
 //! examples   the examples of faults that findings show
@@ -30,6 +31,7 @@ mod examples;
 mod facts;
 mod hidden_stalls;
 mod judgement;
+mod members;
 mod resources;
 mod rules;
 mod store;
@@ -53,11 +55,11 @@ pub use answers::MISSES_A_CLIENT;
 pub use answers::counts_do_not_fit;
 pub(crate) use causes::causes;
 pub use examples::ExampleKind;
-pub(crate) use facts::LatencyFacts;
 pub use facts::{
     ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, StaleReads, Stalls,
     Window,
 };
+pub(crate) use facts::{LatencyFacts, MemberFacts};
 pub(crate) use judgement::Concern;
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
 use judgement::{Checked, not_asked};
@@ -65,10 +67,12 @@ pub(crate) use resources::{LINK_FULL, is_store_on_loopback};
 pub use rules::markdown;
 pub(crate) use rules::verdict_of;
 use rules::{Check, RULES, place};
-pub(crate) use store::UNCHECKED_OF_STORES;
-pub use store::{Leftover, StoreFacts};
+pub use store::{FailedOperations, Leftover, StoreFacts};
+pub(crate) use store::{PLANNED_FAULTS, UNCHECKED_OF_STORES};
 pub use timing::gaps;
 pub use workload::skew_fault;
+
+use crate::text::counted;
 
 impl Judgement {
     /// Adds a finding for missing data, and sorts everything by the table of rules.
@@ -101,6 +105,23 @@ impl Judgement {
         self
     }
 
+    /// Lets the line of a history that has passed say what the check has left out.
+    pub(crate) fn note_deleted_records(&mut self, records: u64) {
+        let is_passed = |it: &&mut CheckedRule| {
+            it.rule == "not-linearizable" && it.outcome == CheckOutcome::Fine
+        };
+        for line in self
+            .checked
+            .iter_mut()
+            .filter(is_passed)
+            .filter(|_| records > 0)
+        {
+            let records = counted(records as usize, "record");
+            line.on +=
+                &format!("; left out: the gets that found nothing, on {records} with deletes");
+        }
+    }
+
     /// The most severe verdict of all findings.
     pub fn verdict(&self) -> Verdict {
         let verdicts = self.findings.iter().filter_map(|it| verdict_of(&it.rule));
@@ -118,7 +139,7 @@ pub fn is_of_a_client(rule: &str) -> bool {
 pub fn judge(facts: &Facts) -> Judgement {
     apply(|check| match check {
         Check::Client(check) => Some(check(facts)),
-        Check::Run(_) | Check::Latency(_) | Check::Missing => None,
+        _ => None,
     })
 }
 
@@ -127,14 +148,22 @@ pub fn judge_run(facts: Option<&RunFacts>) -> Judgement {
     let later = || not_asked("checked when the run's files are merged");
     apply(|check| match check {
         Check::Run(check) => Some(facts.map_or_else(later, check)),
-        Check::Client(_) | Check::Latency(_) | Check::Missing => None,
+        _ => None,
     })
 }
 
 pub(crate) fn judge_latencies(facts: &LatencyFacts<'_>) -> Judgement {
     apply(|check| match check {
         Check::Latency(check) => Some(check(facts)),
-        Check::Client(_) | Check::Run(_) | Check::Missing => None,
+        _ => None,
+    })
+}
+
+/// `None`: no member was read, or this is one of several clients.
+pub(crate) fn judge_members(facts: Option<&MemberFacts<'_>>) -> Judgement {
+    apply(|check| match check {
+        Check::Members(check) => Some(check(facts)),
+        _ => None,
     })
 }
 

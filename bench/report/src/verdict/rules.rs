@@ -2,10 +2,10 @@
 
 use std::fmt::Write;
 
-use super::facts::{Facts, LatencyFacts, RunFacts};
+use super::facts::{Facts, LatencyFacts, MemberFacts, RunFacts};
 use super::judgement::Concern::{Doubt, Fault, Note, Setting};
 use super::judgement::{Checked, Concern, Verdict};
-use super::{answers, hidden_stalls, resources, stutter, timing, updates, workload};
+use super::{answers, hidden_stalls, members, resources, stutter, timing, updates, workload};
 
 /// A rule: a problem that a check looks for, and its meaning for the figures.
 pub(super) struct Rule {
@@ -24,10 +24,12 @@ pub(super) enum Check {
     Run(fn(&RunFacts) -> Checked),
     /// Looks at the latencies of a client, and again at those of all.
     Latency(fn(&LatencyFacts<'_>) -> Checked),
-    /// For the findings about checks that had no data.
-    Missing,
+    /// Looks at the reads of all members.
+    Members(fn(Option<&MemberFacts<'_>>) -> Checked),
+    /// Has no check of its own. Its findings follow from the outcomes of other rules.
+    Derived,
 }
-use Check::{Client, Latency, Missing, Run};
+use Check::{Client, Derived, Latency, Members, Run};
 
 pub(super) const BOTH: &str = "throughput and latency";
 
@@ -42,7 +44,7 @@ const fn rule(name: &'static str, concern: Concern, check: Check, when: &'static
 
 /// All rules. The first one with a finding gives the first reason of the verdict.
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
-pub(super) const RULES: [Rule; 43] = [
+pub(super) const RULES: [Rule; 45] = [
     rule("failed", Fault, Client(answers::failed),
         "a client or server failed, or its results are missing; or another store broke the order of a pipeline"),
     rule("files-do-not-fit", Fault, Run(answers::files_do_not_fit),
@@ -55,6 +57,8 @@ pub(super) const RULES: [Rule; 43] = [
         "a sampled get returned a value that an acknowledged write of any worker of the same client had replaced"),
     rule("not-linearizable", Fault, Run(answers::not_linearizable),
         "`--check-linearizability`: a recorded history has no valid order"),
+    rule("stale-members", Fault, Members(members::stale_members),
+        "with events or `--check-linearizability`: a member's own answer to a get is damaged, or is stale although the store does not allow that"),
     rule("lost-writes", Fault, Run(answers::lost_writes),
         "`--audit`: a record holds neither its last acknowledged write nor a later one; with `--ack leader`, this is not a fault"),
     rule("wrong-counters", Fault, Run(updates::wrong_counters),
@@ -62,9 +66,9 @@ pub(super) const RULES: [Rule; 43] = [
     rule("not-atomic", Fault, Client(updates::not_atomic),
         "`cas`: two conditional puts of a worker replaced the same version of a record"),
     rule("refused", Fault, Client(answers::refused),
-        "an operation was refused"),
+        "an operation was refused, unless `planned-faults` applies"),
     rule("unknown", Fault, Client(answers::unknown),
-        "it is unknown whether an operation took effect"),
+        "it is unknown whether an operation took effect, unless `planned-faults` applies"),
     rule("counts-do-not-fit", Fault, Client(answers::counts_of_both_sides),
         "the counts of client and server violate answered <= served <= answered + unknown"),
     rule("counts-not-told", Fault, Client(answers::counts_not_told),
@@ -103,8 +107,10 @@ pub(super) const RULES: [Rule; 43] = [
         "`--rate`: more than half of the mean latency, and over 1 ms, is the client's own lateness"),
     rule("dropped-arrivals", Doubt("latency"), Client(workload::dropped_arrivals),
         "`--rate`: operations were not sent or not answered, even seconds after the measured window"),
-    rule("not-checked", Setting("some checks lack their data, see --details"), Missing,
+    rule("not-checked", Setting("some checks lack their data, see --details"), Derived,
         "data for a rule are missing; the rule and the data are named"),
+    rule("planned-faults", Setting("operations failed during the planned faults"), Derived,
+        "another store failed operations only during events and the 10 s after them; it then took writes again, and the audit ran"),
     rule("not-loaded", Setting("--no-load"), Client(workload::not_loaded),
         "`--no-load`; or the store already has the records that the run inserts, or a quarter more records than it loads"),
     rule("not-verified", Setting("--no-verify, or no value was read"), Client(workload::not_verified),

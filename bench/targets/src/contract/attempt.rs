@@ -193,7 +193,7 @@ impl<P: StoreProtocol> Attempt<P> {
 
     async fn connect(&self, access: &StoreAccess) -> Result<StoreStream, Fault> {
         if self.is_direct {
-            return access.connect(&access.endpoint.hosts[0]).await;
+            return access.connect(access.chosen_host()).await;
         }
         let mut stores = access.open::<P>().await?;
         let server = stores[0].protocol.server_of(self.key.as_bytes());

@@ -88,7 +88,7 @@ pub(crate) async fn diagnose<P: StoreProtocol>(
         protocol,
         occasion,
         key_start: format!("{}batchkv-{id:04x}", access.run().key_prefix),
-        is_direct: access.endpoint.is_direct(),
+        is_direct: access.is_direct(),
         attempts: 0,
         suspicion_time: match occasion {
             Occasion::Start { silence_time } => silence_time,

@@ -1,4 +1,4 @@
-//! Follows a store that moves keys between its servers while it is measured.
+//! Follows a store that moves keys between its servers while it is measured, or whose member refuses operations for its role.
 //!
 //! At the first redirect the relay takes no more requests, and collects the replies to all that it has sent. It sends the
 //! redirected operations again, round after round, and then reads the store's map again.
@@ -8,7 +8,6 @@
 //! 3. The answers have the order of the requests.
 
 use std::collections::{HashMap, HashSet};
-use std::future::poll_fn;
 use std::mem;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -33,6 +32,12 @@ pub(crate) trait Opener<P> {
         protocol: P,
         host: &str,
     ) -> impl Future<Output = Result<StoreConnection<P>, Fault>> + Send;
+
+    /// Connects to a member that takes writes, after the member at `left` has refused an operation.
+    fn open_other_member(
+        &self,
+        left: &str,
+    ) -> impl Future<Output = Result<StoreConnection<P>, Fault>> + Send;
 }
 
 /// The latest reply to an operation.
@@ -52,6 +57,8 @@ struct Unanswered<'a> {
     due: Vec<(usize, usize)>,
     /// The connection to the server that a key has moved to last.
     new_owner: Option<usize>,
+    /// Whether an operation was refused because a later one on its key had overtaken it.
+    has_overtaken: bool,
 }
 
 impl<P: StoreProtocol> Relay<'_, P> {
@@ -76,6 +83,7 @@ impl<P: StoreProtocol> Relay<'_, P> {
                 .enumerate()
                 .collect(),
             new_owner: None,
+            has_overtaken: false,
         };
         // The relay has read the first redirect already.
         if let Some(&(index, store)) = open.due.first()
@@ -86,10 +94,9 @@ impl<P: StoreProtocol> Relay<'_, P> {
         }
         for round in 0.. {
             let mut collected = 0;
-            poll_fn(|context| self.collect(&mut open, &mut collected, context)).await?;
-            if open.refuse_overtaken() {
-                *self.last_refusal.lock() = Some(OVERTAKEN.to_owned());
-            }
+            self.until_silence(|relay, context| relay.collect(&mut open, &mut collected, context))
+                .await?;
+            open.has_overtaken |= open.refuse_overtaken();
             if !open
                 .outcomes
                 .iter()
@@ -100,7 +107,11 @@ impl<P: StoreProtocol> Relay<'_, P> {
             if round >= PATIENT_ROUND {
                 sleep(ROUND_PAUSE).await;
             }
-            self.send_again(&mut open, opener).await?;
+            if self.changes_members() {
+                self.send_to_other_member(&mut open, opener).await?;
+            } else {
+                self.send_again(&mut open, opener).await?;
+            }
         }
         if let Some(newer) = newer {
             self.router = newer;
@@ -109,6 +120,9 @@ impl<P: StoreProtocol> Relay<'_, P> {
         }
         self.sort_connections(opener).await?;
         self.note_refusals();
+        if open.has_overtaken {
+            *self.last_refusal.lock() = Some(OVERTAKEN.to_owned());
+        }
         let mut answers = open.outcomes.iter().map(|outcome| match outcome {
             Outcome::Answered(held) => open.bytes.answer(held),
             _ => unreachable!("the rounds end when all operations have answers"),
@@ -146,6 +160,24 @@ impl<P: StoreProtocol> Relay<'_, P> {
         }
         open.due.clear();
         Poll::Ready(Ok(()))
+    }
+
+    /// Sends the refused operations to a member that takes writes. That member replaces the old one.
+    async fn send_to_other_member(
+        &mut self,
+        open: &mut Unanswered<'_>,
+        opener: &impl Opener<P>,
+    ) -> Result<(), Fault> {
+        let left = self.host().to_owned();
+        self.resume(vec![opener.open_other_member(&left).await?]);
+        for (index, outcome) in open.outcomes.iter_mut().enumerate() {
+            if matches!(outcome, Outcome::Redirected(_)) {
+                self.stores[0].ask(open.operations[index])?;
+                *outcome = Outcome::Due;
+                open.due.push((index, 0));
+            }
+        }
+        self.stores[0].end_frame(true)
     }
 
     /// Sends each redirected operation to the server that was named last for its key.
@@ -199,7 +231,7 @@ impl<P: StoreProtocol> Relay<'_, P> {
 }
 
 impl Unanswered<'_> {
-    /// Refuses each redirected operation after which its key has had an answer. Returns whether there was one.
+    /// Refuses each redirected operation after which another one on its key may have run. Returns whether there was one.
     fn refuse_overtaken(&mut self) -> bool {
         let Some(first) = self
             .outcomes
@@ -217,7 +249,9 @@ impl Unanswered<'_> {
             let key = operation.key().to_vec();
             let is_read = matches!(operation, Operation::Get { .. });
             match outcome {
-                Outcome::Answered(HeldAnswer::Other(Answer::Refused(_))) | Outcome::Due => {}
+                Outcome::Answered(HeldAnswer::Other(Answer::Refused(refusal)))
+                    if *refusal != Refusal::Unsettled => {}
+                Outcome::Due => {}
                 Outcome::Answered(_) if is_read => {
                     read.insert(key);
                 }
@@ -249,24 +283,29 @@ mod tests {
             key: key.into(),
             value: b"v",
         };
-        for (redirected, answered, is_refused) in [
-            (put(b"a"), put(b"a"), true),
-            (put(b"a"), get(b"a"), true),
-            (get(b"a"), put(b"a"), true),
-            (get(b"a"), get(b"a"), false),
-            (put(b"a"), put(b"b"), false),
+        let unknown = Answer::Refused(Refusal::Unsettled);
+        let refused = Answer::Refused(Refusal::OutOfMemory);
+        for (redirected, answered, answer, is_refused) in [
+            (put(b"a"), put(b"a"), Answer::Stored, true),
+            (put(b"a"), put(b"a"), unknown, true),
+            (put(b"a"), put(b"a"), refused, false),
+            (put(b"a"), get(b"a"), Answer::Missing, true),
+            (get(b"a"), put(b"a"), Answer::Stored, true),
+            (get(b"a"), get(b"a"), Answer::Missing, false),
+            (put(b"a"), put(b"b"), Answer::Stored, false),
         ] {
             let redirect = Redirect {
                 host: "kv1:1".into(),
                 is_lasting: true,
             };
-            let answer = || Outcome::Answered(HeldAnswer::Other(Answer::Stored));
+            let answer = || Outcome::Answered(HeldAnswer::Other(answer));
             let mut open = Unanswered {
                 operations: vec![put(b"a"), redirected, answered],
                 outcomes: vec![answer(), Outcome::Redirected(redirect), answer()],
                 bytes: AnswerBytes::default(),
                 due: Vec::new(),
                 new_owner: None,
+                has_overtaken: false,
             };
             assert_eq!(
                 open.refuse_overtaken(),

@@ -27,12 +27,15 @@ pub(crate) struct StoreConnection<P> {
     regrouping: Option<Regrouping>,
     /// Present if the connection has one command at a time. The protocol then joins nothing.
     serial: Option<SerialQueue>,
+    /// See [`StoreProtocol::changes_members`].
+    pub(super) changes_members: bool,
 }
 
 impl<P: StoreProtocol> StoreConnection<P> {
     pub(crate) fn new(stream: StoreStream, protocol: P) -> Self {
         Self {
             serial: stream.settings.is_serial.then(SerialQueue::default),
+            changes_members: protocol.changes_members(&stream.settings.run),
             stream,
             regrouping: protocol.joins().then(Regrouping::new),
             protocol,
@@ -86,6 +89,13 @@ impl<P: StoreProtocol> StoreConnection<P> {
             Ok(Some(Reply::Answer(Answer::Value(value)))) if value.len() > VALUE_BYTES_MAX => {
                 Ok(Some(Reply::Answer(Answer::Refused(Refusal::ValueTooLong))))
             }
+            Ok(Some(Reply::Answer(Answer::Refused(refusal)))) if self.changes_members => {
+                match refusal {
+                    Refusal::NoLeader => Ok(Some(Reply::Redirected)),
+                    Refusal::Unsettled => Err(Fault::error_reply()),
+                    _ => Ok(Some(Reply::Answer(Answer::Refused(refusal)))),
+                }
+            }
             reply => reply,
         }
     }
@@ -100,6 +110,10 @@ impl<P: StoreProtocol> StoreConnection<P> {
     }
 
     pub(super) fn take_redirect(&mut self) -> Option<Redirect> {
+        if self.changes_members {
+            // A member names no other one.
+            return Some(Redirect::default());
+        }
         let mut redirect = self.protocol.take_redirect()?;
         if let Some(("" | "?", port)) = redirect.host.rsplit_once(':') {
             let (name, _) = self.stream.host.rsplit_once(':')?;

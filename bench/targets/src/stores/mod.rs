@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::contract::{self, Diagnosis, Occasion};
+use crate::features;
 use crate::pipe::{BoxFuture, DriverLink};
 use crate::session::{self, TargetState};
+use crate::single_commands::MemberConnection;
 use crate::store::{Fault, StoreProtocol};
 
 /// The warnings before a run, or why there can be none.
@@ -17,6 +19,12 @@ type Checked = Result<Vec<String>, Fault>;
 
 /// See [`Target::try_contract`](crate::Target::try_contract).
 type TryContract = fn(Arc<TargetState>, Occasion, u16, fn(&str)) -> BoxFuture<Diagnosis>;
+
+/// Waits up to a time limit for a server that acknowledges a write.
+type AwaitServer = fn(Arc<TargetState>, Duration) -> BoxFuture<Result<(), Fault>>;
+
+/// Connects to the member at an address.
+type ConnectMember = fn(Arc<TargetState>, String) -> BoxFuture<Result<MemberConnection, Fault>>;
 
 /// A store's scheme, port and functions.
 pub(crate) struct StoreKind {
@@ -27,6 +35,10 @@ pub(crate) struct StoreKind {
     pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
     pub(crate) ping: fn(Arc<TargetState>) -> BoxFuture<Result<(), Fault>>,
     pub(crate) try_contract: TryContract,
+    pub(crate) first_unsupported: fn(Arc<TargetState>) -> BoxFuture<Option<String>>,
+    pub(crate) choose_member: AwaitServer,
+    pub(crate) await_write: AwaitServer,
+    pub(crate) connect_member: ConnectMember,
     pub(crate) serve: fn(Arc<TargetState>, DriverLink, [u8; 16]) -> BoxFuture<()>,
 }
 
@@ -42,6 +54,21 @@ const fn kind<P: StoreProtocol>() -> StoreKind {
             Box::pin(
                 async move { contract::diagnose::<P>(&target.access, occasion, id, warn).await },
             )
+        },
+        first_unsupported: |target| {
+            Box::pin(async move { features::first_unsupported::<P>(&target.access).await })
+        },
+        choose_member: |target, limit| {
+            Box::pin(async move { target.access.choose_first::<P>(limit).await })
+        },
+        await_write: |target, limit| {
+            Box::pin(async move { target.access.await_write::<P>(limit).await })
+        },
+        connect_member: |target, host| {
+            Box::pin(async move {
+                let commands = target.access.single::<P>(&host).await?;
+                Ok(MemberConnection::new(commands))
+            })
         },
         serve: |target, driver, id| Box::pin(session::serve::<P>(target, driver, id)),
     }

@@ -218,6 +218,7 @@ impl Checker {
         let format = self.worker.spec.value_format();
         let has_checksum = match format.check(memory.key_hashes[index], value) {
             Ok(stamp) if !self.worker.has_length(record, stamp, value) => true,
+            Ok(Some(stamp)) if self.worker.unsettled_loads.allows(record, stamp) => return,
             Ok(Some(stamp)) => {
                 self.check_stale(memory.floor(index), record, stamp);
                 if self.worker.is_reading_back() {
@@ -327,6 +328,10 @@ impl Checker {
         if let Some(presence) = &self.worker.presence {
             presence.delete_acknowledged(step.record());
         }
+        if let Some(sequence) = memory.noted(index) {
+            let value = Some(self.worker.value_id(sequence));
+            self.record(index, step.record(), RowOperation::Delete, value);
+        }
     }
 
     /// Remembers an acknowledged write or delete until the frame's end, where all are told together.
@@ -352,10 +357,15 @@ impl Checker {
         {
             let value = Some(self.worker.value_id(sequence));
             let recorded = HistoryOperation(step.record(), RowOperation::Put, value, index);
-            recorder.borrow_mut().unknown(recorded, self.sending);
+            recorder
+                .borrow_mut()
+                .unknown(recorded, self.sending, self.member());
         }
         self.worker
             .store_failed(ExampleKind::Unknown, self.server, step.record());
+        if step.is(StepKind::Load) {
+            self.worker.unsettled_loads.add(step.record());
+        }
         let is_needed = matches!(step.kind(), StepKind::Load | StepKind::SurveyGet);
         if is_needed || self.worker.is_reading_back() {
             self.worker.failed_steps.borrow_mut().push(step);
@@ -387,8 +397,9 @@ impl Checker {
         self.gain.checks.errors += 1;
         // It certainly did not happen: should the connection be lost, it is none of the unknown writes.
         memory.notes.retain(|noted| noted.index != index as u32);
-        // A write that was not done is never acknowledged, nor what was sent behind it.
-        memory.ticket = None;
+        if self.worker.is_reading_back() && self.worker.has_targets() {
+            self.worker.failed_steps.borrow_mut().push(step);
+        }
         if !self
             .worker
             .store_failed(ExampleKind::Refused, self.server, record)
@@ -402,6 +413,11 @@ impl Checker {
         if step.kind() == StepKind::Load {
             self.worker.load_refused(self.server, &answer);
         }
+    }
+
+    /// See [`Worker::member`].
+    pub(super) fn member(&self) -> Option<u16> {
+        self.worker.member(self.server, self.link)
     }
 
     /// Records an operation that was answered, if its record is listed. Most runs have no list, and an
@@ -489,7 +505,7 @@ impl Checker {
                 let value = Some(self.worker.value_id(noted.sequence));
                 let record = memory.steps[index].record();
                 let recorded = HistoryOperation(record, RowOperation::Put, value, index);
-                recorder.unknown(recorded, self.sending);
+                recorder.unknown(recorded, self.sending, self.member());
             }
         }
     }

@@ -98,6 +98,9 @@ impl Request {
                 longest_pause_millis: (now - queued).as_millis() as u64,
                 ..Trouble::default()
             });
+            if let Some(log) = &self.worker.fault_log {
+                log.borrow_mut().pause(queued, now);
+            }
         }
     }
 

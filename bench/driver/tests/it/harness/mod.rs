@@ -1,5 +1,6 @@
 //! Shared parts of the driver's tests: correct and faulty servers in this process, and the client program.
 
+pub mod member_store;
 pub mod proxy;
 pub mod unfinished_store;
 

@@ -257,7 +257,7 @@ fn is_meant(name: &str, key: &str) -> bool {
 }
 
 /// Removes the first command from `input`, if it is complete.
-fn take_command(input: &mut Vec<u8>) -> Option<Command> {
+pub fn take_command(input: &mut Vec<u8>) -> Option<Command> {
     let mut at = 0;
     let number = |at: &mut usize| {
         let end = *at + input.get(*at..)?.iter().position(|it| *it == b'\n')?;

@@ -57,6 +57,7 @@ pub(crate) struct Redis {
     slots: Option<Arc<Slots>>,
     /// The address of the primary, where sentinels have named it.
     primary: Option<String>,
+    sentinel_epoch: Option<u64>,
     /// The commands without a complete reply, in order.
     due: VecDeque<ExpectedReplies>,
     /// The `MGET` or `MSET` that is being built: its kind, its operations, and its words after the first.
@@ -66,6 +67,8 @@ pub(crate) struct Redis {
     has_writes: bool,
     /// Whether the address has other servers to go on with.
     fails_over: bool,
+    /// See [`StoreProtocol::changes_members`].
+    changes_members: bool,
     refusal: Option<String>,
     redirect: Option<Redirect>,
     /// Whether the store has loaded the [`SCRIPT`]. An `EVAL` would leave it on only one of the servers behind a proxy.
@@ -223,8 +226,9 @@ impl StoreProtocol for Redis {
         let login = log_in(endpoint, store).await?;
         let database = endpoint.database.as_deref();
         if self.primary.is_none() {
-            self.primary = sentinels::primary(store, database).await?;
-            if self.primary.is_some() {
+            if let Some(view) = sentinels::view(store, database).await? {
+                self.primary = Some(view.primary);
+                self.sentinel_epoch = Some(view.epoch);
                 return Ok(());
             }
             login.accepted("the login")?;
@@ -256,6 +260,7 @@ impl StoreProtocol for Redis {
             let loaded = ask_optional(store, optional::SCRIPT, &["LOAD", SCRIPT]).await?;
             self.has_script = loaded.text() == SCRIPT_SHA1;
         }
+        self.changes_members = self.changes_members(&store.settings.run);
         match (&self.slots, self.replicas) {
             (Some(_), 1..) => Err(Fault::new(
                 "wait is for a primary with replicas, and not for a Redis Cluster",
@@ -331,6 +336,10 @@ impl StoreProtocol for Redis {
             Some(slots) => &slots.servers,
             None => self.primary.as_slice(),
         }
+    }
+
+    fn sentinel_epoch(&self) -> Option<u64> {
+        self.sentinel_epoch
     }
 
     fn server_of(&self, key: &[u8]) -> usize {
@@ -466,10 +475,14 @@ impl StoreProtocol for Redis {
         }
         let refused = |error: &[u8]| {
             let fault = fault(error);
-            if fault.is_loss && self.fails_over {
+            let is_for_another = self.changes_members && fault.is_loss && refusal(error).is_some();
+            if fault.is_loss && self.fails_over && !is_for_another {
                 return Err(fault);
             }
             self.refusal = Some(fault.to_string());
+            if is_for_another {
+                return Ok(Refusal::NoLeader);
+            }
             Ok(refusal(error).unwrap_or(Refusal::Unsettled))
         };
         let reply = due.reply(received, &mut self.answer, refused)?;

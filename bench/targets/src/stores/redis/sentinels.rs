@@ -4,12 +4,20 @@ use super::optional::{INFO_SENTINEL, ask_optional};
 use super::value::{Value, ask};
 use crate::store::{Fault, StoreStream};
 
-/// The address of the primary that this server watches under a name; `None` if it is no sentinel. The name may be left out if
-/// the sentinel watches one primary.
-pub(super) async fn primary(
+/// The primary that a sentinel knows.
+pub(super) struct SentinelView {
+    /// `host:port`.
+    pub(super) primary: String,
+    /// Each failover raises it.
+    pub(super) epoch: u64,
+}
+
+/// The primary that this server watches under a name; `None` if it is no sentinel. The name may be left out if the sentinel
+/// watches one primary.
+pub(super) async fn view(
     store: &mut StoreStream,
     name: Option<&str>,
-) -> Result<Option<String>, Fault> {
+) -> Result<Option<SentinelView>, Fault> {
     let info = ask_optional(store, INFO_SENTINEL, &[]).await?;
     let watched = watched(info.text());
     let name = match (name, &watched[..]) {
@@ -28,16 +36,32 @@ pub(super) async fn primary(
     };
     let no_primary = || Fault::new(format!("its sentinels know no primary of {name}"));
     let is_down = info.text().contains(&format!("name={name},status=sdown"));
+    // The epoch comes first, so that the address is at least as new.
+    let epoch = if watched.is_empty() {
+        0
+    } else {
+        epoch(&ask(store, &["SENTINEL", "MASTER", name]).await?)
+    };
     let told = match ask(store, &["SENTINEL", "GET-MASTER-ADDR-BY-NAME", name]).await {
         // A sentinel of batchkv closes the connection if it knows no primary.
         Err(fault) if fault.is_loss && is_down => return Err(no_primary()),
         told => told?,
     };
     match told.items() {
-        [host, port] => Ok(Some(format!("{}:{}", host.text(), port.text()))),
+        [host, port] => {
+            let primary = format!("{}:{}", host.text(), port.text());
+            Ok(Some(SentinelView { primary, epoch }))
+        }
         _ if watched.is_empty() && matches!(told, Value::Error(_)) => Ok(None),
         _ => Err(no_primary()),
     }
+}
+
+/// The epoch in the names and values of a reply to `SENTINEL MASTER`; 0 if it has none.
+fn epoch(fields: &Value) -> u64 {
+    let mut pairs = fields.items().chunks_exact(2);
+    let pair = pairs.find(|pair| pair[0].text() == "config-epoch");
+    pair.map_or(0, |pair| pair[1].number())
 }
 
 /// The names in lines like `master0:name=orders,status=ok`.

@@ -1,0 +1,172 @@
+//! A reader for each member asks for a few hot records, beside the workload and outside its counts.
+//!
+//! At a leader that is cut off, the workload's first write blocks its connection. Only a connection without writes still gets
+//! that member's old values.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use batchkv_client::connect::ConnectOptions;
+use batchkv_report::history::history_row::{HistoryRow, PlacedRow, RowOperation, Section, Status};
+use batchkv_report::history::member_reads::{MemberFigures, MemberReads};
+use batchkv_workload::{Kind, Stamp};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use super::member_link::{MemberAnswer, MemberLink};
+use crate::clock::unix_nanos;
+use crate::command::config::Config;
+
+/// The pause between an answer and the next get.
+const PAUSE: Duration = Duration::from_millis(25);
+/// After this time the reader connects anew. So a member that wakes from a pause soon gets a recent get.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+/// A reader keeps this many answers, which it gets in about half an hour. It then only counts the others.
+const ROWS_MAX: usize = 1 << 16;
+
+/// The running readers.
+pub(crate) struct MemberReaders {
+    stop: watch::Sender<bool>,
+    readers: Vec<JoinHandle<Reader>>,
+}
+
+/// What all readers have found. The times are those of this client's clock.
+#[derive(Debug)]
+pub(crate) struct ReadMembers {
+    pub(crate) reads: MemberReads,
+    pub(crate) rows: Vec<PlacedRow>,
+}
+
+impl MemberReaders {
+    /// Starts a reader for each of the `hosts`, in the run with this id.
+    pub(crate) fn start(config: &Arc<Config>, run: u64, hosts: Vec<String>) -> Self {
+        let (stop, stopped) = watch::channel(false);
+        let start = |(member, address)| {
+            let mut figures = MemberFigures::default();
+            figures.address = address;
+            let mut reader = Reader {
+                config: Arc::clone(config),
+                run,
+                member,
+                figures,
+                rows: Vec::new(),
+                damaged: None,
+            };
+            let mut stopped = stopped.clone();
+            tokio::spawn(async move {
+                tokio::select! {
+                    () = reader.read() => {}
+                    _ = stopped.changed() => {}
+                }
+                reader
+            })
+        };
+        let readers = (0..).zip(hosts).map(start).collect();
+        Self { stop, readers }
+    }
+
+    pub(crate) async fn finish(self, config: &Config) -> ReadMembers {
+        self.stop.send_replace(true);
+        let mut reads = MemberReads::default();
+        reads.allows_stale = config.allows_stale_members;
+        let mut rows = Vec::new();
+        for reader in self.readers {
+            let reader = reader.await.expect("a reader does not panic");
+            reads.members.push(reader.figures);
+            reads.damaged = reads.damaged.or(reader.damaged);
+            rows.extend(reader.rows);
+        }
+        ReadMembers { reads, rows }
+    }
+}
+
+struct Reader {
+    config: Arc<Config>,
+    run: u64,
+    member: u16,
+    figures: MemberFigures,
+    rows: Vec<PlacedRow>,
+    damaged: Option<String>,
+}
+
+impl Reader {
+    /// Never ends.
+    async fn read(&mut self) {
+        let config = Arc::clone(&self.config);
+        let options = ConnectOptions {
+            client_id: Some(config.member.client_id(self.run)),
+            maps: true,
+            cluster: true,
+            credentials: config.credentials(),
+            ..ConnectOptions::default()
+        };
+        let mut link = None;
+        for &record in config.member_records.iter().cycle() {
+            sleep(PAUSE).await;
+            if link.is_none() {
+                let opening =
+                    MemberLink::open(&self.figures.address, config.targets.first(), &options);
+                link = timeout(ANSWER_TIME, opening).await.unwrap_or(None);
+            }
+            let Some(connected) = &mut link else { continue };
+            let key = config.spec.keys().key(record);
+            self.figures.sent += 1;
+            let sent = Instant::now();
+            match timeout(ANSWER_TIME, connected.get(key.as_bytes())).await {
+                Ok(Some(MemberAnswer::Value(value))) => self.take_value(record, &value, sent),
+                Ok(Some(MemberAnswer::Missing)) => self.take_missing(record, sent),
+                Ok(Some(MemberAnswer::Refused)) => {}
+                Ok(None) | Err(_) => link = None,
+            }
+        }
+    }
+
+    fn take_value(&mut self, record: u64, value: &[u8], sent: Instant) {
+        self.figures.answered += 1;
+        let spec = &self.config.spec;
+        let key = spec.keys().key(record);
+        match spec.value_format().check(key.hash(), value) {
+            Ok(Some(stamp)) if self.config.unsettled_loads.allows(record, stamp) => {}
+            Ok(Some(stamp)) if stamp.run == self.run as u16 => self.keep(record, Some(stamp), sent),
+            // Without a load, the value may be the user's own.
+            Err(_) if self.config.load && self.damaged.is_none() => {
+                let member = self.member;
+                let bytes = value.len();
+                self.damaged = Some(format!(
+                    "member {member} returned {bytes} bytes for key '{key}' that are damaged or another key's"
+                ));
+            }
+            _ => {}
+        }
+    }
+
+    fn take_missing(&mut self, record: u64, sent: Instant) {
+        self.figures.answered += 1;
+        let spec = &self.config.spec;
+        if self.config.load && spec.ttl().is_none() && spec.mix().share(Kind::Delete) == 0.0 {
+            self.keep(record, None, sent);
+        }
+    }
+
+    fn keep(&mut self, record: u64, stamp: Option<Stamp>, sent: Instant) {
+        if self.rows.len() == ROWS_MAX {
+            return;
+        }
+        let mut row = HistoryRow {
+            part: Section::Window,
+            record,
+            kind: RowOperation::Get,
+            status: Status::Unknown,
+            writer: stamp.map(|it| it.writer),
+            sequence: stamp.map(|it| it.sequence),
+            worker: self.config.threads + usize::from(self.member),
+            batch: self.figures.sent as u32,
+            position: 0,
+            queued_nanos: unix_nanos(sent),
+            answered_nanos: None,
+        };
+        row.answer(unix_nanos(Instant::now()));
+        self.rows.push(PlacedRow::new(row, Some(self.member)));
+    }
+}

@@ -1,0 +1,108 @@
+//! The stages that only a replicated store, or a run with events, has: the first member, the readers, and the recovery.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use batchkv_report::verdict::FailedOperations;
+use batchkv_targets::{FAILOVER_TIME, RECOVERY_TIME, Target};
+
+use super::Run;
+use crate::observation::member_readers::MemberReaders;
+use crate::terminal::say;
+
+/// After this time without a member that takes writes, the user learns what the members answer.
+const NOTICE_TIME: Duration = Duration::from_secs(5);
+
+impl Run {
+    /// Waits for the store's first election.
+    ///
+    /// # Errors
+    /// When no member takes a write in time, or the run ends meanwhile.
+    pub(super) async fn choose_member(&mut self, target: &Target) -> anyhow::Result<()> {
+        let choose = async {
+            let Err(fault) = target.choose_member(NOTICE_TIME).await else {
+                return Ok(());
+            };
+            let secs = FAILOVER_TIME.as_secs();
+            say(format_args!(
+                "warning: {fault}. The client waits up to {secs} s for an election."
+            ));
+            target.choose_member(FAILOVER_TIME).await
+        };
+        tokio::select! {
+            chosen = choose => chosen.or_else(|fault| {
+                bail!("{target} cannot be measured: {fault}; look at the members' logs, and at the addresses that they got")
+            }),
+            () = self.signals.next() => bail!("interrupted before the run began"),
+        }
+    }
+
+    /// Client 0 reads each member, once all records are loaded.
+    pub(super) fn start_member_readers(&mut self) {
+        if self.config.member.client != 0 || self.config.member_records.is_empty() {
+            return;
+        }
+        let hosts = match self.config.targets.first() {
+            Some(target) => target.members().to_vec(),
+            None if self.outcome.roster.is_of_cluster() => self.outcome.roster.addresses(),
+            None => Vec::new(),
+        };
+        if hosts.len() > 1 {
+            self.member_readers = Some(MemberReaders::start(&self.config, self.outcome.run, hosts));
+        }
+    }
+
+    pub(super) async fn stop_member_readers(&mut self) {
+        if let Some(readers) = self.member_readers.take() {
+            self.outcome.read_members = Some(readers.finish(&self.config).await);
+        }
+    }
+
+    /// Before the audit: another store must take writes again after its faults, even if the last one ends with the window.
+    pub(super) async fn await_recovery(&mut self) {
+        if self.config.faults.is_none() {
+            return;
+        }
+        let limit = 2 * RECOVERY_TIME;
+        for target in self.config.targets.clone() {
+            let recovery = target.await_write(limit);
+            tokio::pin!(recovery);
+            while !self.is_ending() {
+                tokio::select! {
+                    recovered = &mut recovery => {
+                        self.outcome.failures.extend(recovered.err().map(|fault| {
+                            let secs = limit.as_secs();
+                            format!("The store must recover from its faults, but {secs} s after the run {fault}; look at its logs.")
+                        }));
+                        break;
+                    }
+                    _ = self.event(None) => {}
+                }
+            }
+        }
+    }
+
+    /// `None` unless another store has recovered from planned faults, and the audit has run.
+    pub(super) fn failed_operations(&self) -> Option<FailedOperations> {
+        let config = &self.config;
+        if config.faults.is_none()
+            || !config.has_targets()
+            || !config.audit
+            || !self.outcome.has_read_back
+        {
+            return None;
+        }
+        let mut failed = FailedOperations::default();
+        failed.recovery_secs = RECOVERY_TIME.as_secs();
+        for totals in self
+            .outcome
+            .workers
+            .iter()
+            .filter_map(|it| it.faults.as_ref())
+        {
+            failed.planned += totals.planned_failures;
+            failed.unplanned += totals.unplanned_failures;
+        }
+        Some(failed)
+    }
+}

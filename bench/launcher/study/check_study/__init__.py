@@ -1,0 +1,1 @@
+"""`check`: short loads and faults that look for a store's bugs."""

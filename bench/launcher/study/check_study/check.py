@@ -1,0 +1,176 @@
+"""check STORE [flags] [-- flags of each run]
+
+Looks for bugs in a store: tries its contract, and runs short loads and faults, each on a new start.
+
+A STORE is a description like mine.toml, or a name that the study stores takes.
+
+The loads have races on few keys, growth, long keys, changing lengths, deletes and expiry. With
+members = 3 or more, a minority is paused, cut off and killed. With durable = true, killed servers
+are restarted, and all are killed at once. What the store refuses counts as not tried.
+
+Exit codes: 0 no bug was found, which is no proof; 1 a bug; 2 the store could not be checked.
+"""
+
+from __future__ import annotations
+
+import textwrap
+from dataclasses import replace
+from pathlib import Path
+
+from bench.launcher.command_line.arguments import parse
+from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
+from bench.launcher.common.flag_words import flag_value
+from bench.launcher.common.terminal import say
+from bench.launcher.deployments.replicated_store import FIRST_LEADER
+from bench.launcher.faults import user_namespace
+from bench.launcher.other_stores.known_stores import STORES
+from bench.launcher.study.analysis.report import report
+from bench.launcher.study.check_study import findings, loads
+from bench.launcher.study.check_study.findings import BUG, NOT_TRIED, PASSED, Finding
+from bench.launcher.study.check_study.loads import Load, Subject
+from bench.launcher.study.engine.outcome import COMPLAINTS, Outcome
+from bench.launcher.study.engine.runner import Request
+from bench.launcher.study.engine.series import Series
+from plots.units import many
+
+FLAGS_HELP = """\
+Flags; a flag of a run, like --hosts-file or --server-args, may stand on either side of --:
+  --repetitions COUNT    rounds of all loads, each with another seed [default: 1]
+  --secs SECONDS         seconds of each load without faults [default: 2 to 5]
+  --on-failure WHAT      continue or stop after a bug [default: continue]
+  --bin-dir DIR          runs the programs in DIR and builds nothing
+  --dry-run              prints the planned runs' commands and runs none
+  --name NAME            the link to the study's directory [default: check]
+  --studies DIR          the directory for studies [default: studies]
+  --no-report            draws no report of the first bug
+  -h, --help             a summary, or this text"""
+# The flags of a run that the study sets itself.
+RESERVED = ("--store", "--target", "--hosts", "--event", "--replicas", "--logs")
+# Sentinels must fail over while a member is away.
+DOWN_AFTER_MILLIS = 1000
+NAME_WIDTH, STATUS_WIDTH = 18, 11
+
+
+class Check(Series):
+    name = "check"
+    help = __doc__ or ""
+    flags_help = FLAGS_HELP
+    examples = ("mine.toml", "etcd-replicated", "mine.toml -- --hosts-file nodes")
+    dry_run_note = "If the members tell their roles, the faults name the leader and a follower instead of numbers."
+
+    def __init__(self, argv: list[str]) -> None:
+        super().__init__(argv)
+        if len(self.operands) != 1:
+            raise UsageError(f"check takes one store, like mine.toml, but got {len(self.operands)}: see --help")
+        for flag in RESERVED:
+            if flag_value(self.flags, flag) is not None:
+                raise UsageError(f"{flag} is set by check for each run: leave it out")
+        self._is_local = flag_value(self.flags, "--hosts-file") is None
+        self._store_words = _store_words(self.operands[0])
+        self._subject = self._find_subject()
+        self._results: list[tuple[Load, Finding]] = []
+        self._first_bug: Path | None = None
+
+    def _find_subject(self) -> Subject:
+        config = parse(self._store_words)
+        if config.store is None:
+            return Subject(config.replicas or 1, is_durable=bool(config.replicas), tells_roles=True)
+        members = config.replication.members if config.replication else 1
+        return Subject(members, config.store.is_durable)
+
+    def _request(self, load: Load, round_number: int) -> Request:
+        counts = {"--servers": self._subject.members, "--clients": 1, "--seed": round_number if round_number > 1 else 0}
+        open_counts = [f"{flag}={count}" for flag, count in counts.items() if count and not flag_value(self.flags, flag)]
+        place = ["--local", *(["--isolate"] if load.cuts_links else [])] if self._is_local else []
+        window = ["--secs", str(load.secs)] if load.events and self.options.secs else []
+        words = [*self._store_words, *open_counts, *place, *load.words, *self.flags, *window]
+        return Request(load.name if round_number == 1 else f"{load.name}-{round_number}", words)
+
+    def _rounds(self) -> range:
+        return range(1, (self.options.repetitions or 1) + 1)
+
+    def planned(self) -> list[Request]:
+        possible = [load for load in loads.loads(self._subject) if not load.obstacle]
+        return [self._request(load, number) for number in self._rounds() for load in possible]
+
+    def check(self, planned: list[Request]) -> None:
+        """Any other load whose flags are refused counts as not tried."""
+        self.runner.check(planned[0])
+        if self._is_local and self._subject.minority and (obstacle := user_namespace.obstacle()):
+            reason = f"it needs iproute2, and root or user namespaces ({obstacle}): start it with sudo"
+            self._subject = replace(self._subject, cut_obstacle=reason)
+
+    def measure(self) -> None:
+        end: str | None = None
+        for round_number in self._rounds():
+            # The first run shows whether the later ones can name roles.
+            for place in range(len(loads.loads(self._subject))):
+                load = loads.loads(self._subject)[place]
+                obstacle = load.obstacle or end
+                finding = Finding(NOT_TRIED, obstacle) if obstacle else self._try(load, round_number)
+                self._results.append((load, finding))
+                say(_lines(load, finding))
+                is_bug = finding.status == BUG
+                if finding.ends_check or (is_bug and self.options.on_failure == "stop"):
+                    end = f"the check has ended at {load.name}"
+            if end:
+                return
+
+    def _try(self, load: Load, round_number: int) -> Finding:
+        request = self._request(load, round_number)
+        outcome = self.runner.run(self.folder.path, replace(request, words=[*request.words, "--only-if-supported"]))
+        if lost := outcome.failure(SshFailed.kind):
+            raise SshFailed(lost.get("message") or lost["reason"])
+        self._learn_roles(outcome)
+        complaints = (self.folder.path / request.name / COMPLAINTS).read_text(encoding="utf-8").strip()
+        finding = findings.judge(outcome, complaints, self._subject.members > 1)
+        if load is loads.CONTRACT and not outcome.summary:
+            finding = replace(finding, ends_check=True)
+        if finding.status != BUG:
+            return finding
+        if outcome.summary:
+            self._first_bug = self._first_bug or outcome.files
+        return replace(finding, text=f"{finding.text}\nfiles: {outcome.files}\nrepeat: {request.command}")
+
+    def _learn_roles(self, outcome: Outcome) -> None:
+        if outcome.summary and FIRST_LEADER in outcome.summary.get("store", {}):
+            self._subject = replace(self._subject, tells_roles=True)
+
+    def sum_up(self) -> int:
+        def named(status: str) -> list[str]:
+            return list(dict.fromkeys(load.name for load, finding in self._results if finding.status == status))
+
+        bugs, passed, untried = named(BUG), named(PASSED), named(NOT_TRIED)
+        if self._first_bug and not self.options.no_report:
+            report(self._first_bug)
+        say("")
+        if untried:
+            say(f"Not tried: {', '.join(untried)}.")
+        if bugs:
+            say(f"A bug showed in: {', '.join(bugs)}.")
+            return 1
+        if not passed:
+            raise UsageError("the store could not be checked: see above")
+        limits = "short runs miss rare bugs" + (", and a kill is no loss of power" if self._subject.is_durable else "")
+        say(f"No bug was found in {many(len(passed), 'load')}. That is no proof: {limits}.")
+        return 0
+
+    def conclude_early(self, error: LaunchError | None) -> str:
+        """A check is not resumed."""
+        return ""
+
+
+def _store_words(name: str) -> list[str]:
+    if "://" in name:
+        raise UsageError("check starts the store anew for each load, so it takes no URL: write a description")
+    known = STORES.get(name)
+    if known is None or not known.is_native:
+        sentinels = ["--down-after-ms", str(DOWN_AFTER_MILLIS)] if known and known.has_sentinels else []
+        return ["--store", name, *sentinels]
+    partitions = ["--partitions", str(known.partitions)] if known.partitions else []
+    return ["--replicas", str(known.members), "--data-dir", "data", *partitions] if known.members > 1 else []
+
+
+def _lines(load: Load, finding: Finding) -> str:
+    indented = textwrap.indent(finding.text, " " * (NAME_WIDTH + STATUS_WIDTH)).lstrip()
+    return f"{load.name:<{NAME_WIDTH}}{finding.status:<{STATUS_WIDTH}}{indented}"

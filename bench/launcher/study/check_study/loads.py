@@ -1,0 +1,134 @@
+"""Pure: the loads of `check`. Each is one run, on a new start of the store."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+# Every value is compared with the whole history of its key, and every write is read back.
+CHECKED = "--warmup-secs 0 --audit --check-linearizability 1"
+# Each task has a connection of its own, and its small batches overlap with those of the others.
+RACING = "--tasks 8 --connections 8 --batch-size 2 --window 1"
+# A lost insert stays lost until the audit, while a lost update is soon overwritten.
+# The rate bounds the history of a fast store.
+UNDER_FAULTS = f"--mix read=0.5,update=0.3,insert=0.2 --records 8 --rate 500 {RACING}"
+# At this rate a store is idle at most instants. So it is often killed after an acknowledgement, and before the next write.
+NEARLY_IDLE = "--mix read=0.1,insert=0.9 --records 8 --rate 100 --tasks 2 --connections 2 --batch-size 1 --window 1"
+KEY_PREFIX = "a-long-key-" * 9
+# The first fault's time, and the time after the last one.
+QUIET_SECS = 2
+# These are longer than the usual election, so that a new leader acknowledges writes while the old one is away.
+PAUSE_SECS, CUT_SECS = 4, 6
+# The time in which a member catches up before the next fault.
+GAP_SECS = 4
+
+
+@dataclass(frozen=True)
+class Subject:
+    """The facts about a store that decide its loads."""
+
+    members: int
+    is_durable: bool
+    tells_roles: bool = False
+    cut_obstacle: str | None = None  # why its links cannot be cut
+
+    @property
+    def minority(self) -> int:
+        return (self.members - 1) // 2
+
+
+@dataclass(frozen=True)
+class Load:
+    name: str
+    flags: str  # of run-cluster.sh
+    secs: int
+    events: tuple[str, ...] = ()
+    obstacle: str | None = None  # why it cannot be tried
+
+    @property
+    def words(self) -> list[str]:
+        events = ["--event", " and ".join(self.events)] if self.events else []
+        return [*CHECKED.split(), *self.flags.split(), "--secs", str(self.secs), *events]
+
+    @property
+    def cuts_links(self) -> bool:
+        return any(" cut " in event for event in self.events)
+
+
+CONTRACT = Load("contract", "--workload A --records 64 --tasks 2 --connections 2 --batch-size 32", 2)
+WITHOUT_FAULTS = (
+    CONTRACT,
+    Load("races", f"--workload A --records 4 {RACING}", 4),
+    Load("growth", "--mix read=0.3,insert=0.7 --records 64 --tasks 8 --connections 8 --batch-size 16 --operations 300k", 5),
+    Load("long-keys", f"--workload A --records 64 --keys user --key-prefix {KEY_PREFIX} {RACING}", 2),
+    Load("changing-lengths", f"--workload A --records 8 --value-bytes 24..1000 {RACING}", 3),
+    Load("long-values", f"--workload A --records 8 --value-bytes 24..100000 {RACING}", 2),
+    Load("deletes", f"--mix read=0.5,update=0.3,delete=0.2 --records 16 {RACING}", 3),
+    Load("expiry", f"--mix read=0.9,update=0.1 --records 64 --ttl 600ms --rate 1000 {RACING}", 4),
+)  # fmt: skip
+
+
+def loads(subject: Subject) -> list[Load]:
+    found = list(WITHOUT_FAULTS)
+    if subject.members > 1:
+        found += _of_minority(subject)
+    obstacle = None if subject.is_durable else "only a store with durable = true is restarted"
+    under_load = f"--workload A --records 16 --value-bytes 24..1000 --rate 5000 {RACING}"
+    return [
+        *found,
+        _kill_all("kill-all-idle", NEARLY_IDLE, subject.members, obstacle),
+        _kill_all("kill-all-busy", under_load, subject.members, obstacle),
+    ]
+
+
+def _of_minority(subject: Subject) -> list[Load]:
+    if not subject.minority:
+        return [Load(name, "", 0, obstacle="two members have no minority") for name in ("pause", "cut", "kill")]
+    turns = _turns(subject)
+    pauses, pause_secs = _in_turn([[f"pause {it} {PAUSE_SECS}s" for it in turn] for turn in turns], PAUSE_SECS)
+    # The leader may change between two turns by number, so that none of them meets it. One more turn makes that rare.
+    cut_turns = [*turns, turns[0]]
+    cuts, cut_secs = _in_turn([[f"cut {','.join(turn)}|rest {CUT_SECS}s"] for turn in cut_turns], CUT_SECS)
+    return [
+        Load("pause", UNDER_FAULTS, pause_secs, pauses),
+        Load("cut", UNDER_FAULTS, cut_secs, cuts, subject.cut_obstacle),
+        _kill_minority(subject, turns),
+    ]
+
+
+def _turns(subject: Subject) -> list[list[str]]:
+    """The minorities that are disturbed one after the other. Together they have the leader and a follower."""
+    if subject.tells_roles:
+        return [["leader", "follower"][: subject.minority], ["follower"]]
+    size = subject.minority
+    firsts = range(0, size * math.ceil(subject.members / size), size)
+    return [[str((first + place) % subject.members) for place in range(size)] for first in firsts]
+
+
+def _in_turn(turns: list[list[str]], lasting_secs: int) -> tuple[tuple[str, ...], int]:
+    """The events with their times, and the length of their window."""
+    period = lasting_secs + GAP_SECS
+    events = [f"{QUIET_SECS + number * period}s {what}" for number, turn in enumerate(turns) for what in turn]
+    return tuple(events), QUIET_SECS + len(turns) * period
+
+
+def _kill_minority(subject: Subject, turns: list[list[str]]) -> Load:
+    """A member that has lost its state must stay down: it might vote twice, or against a write that it has confirmed."""
+    if not subject.is_durable:
+        events, secs = _in_turn([[f"kill {target}" for target in turns[0]]], PAUSE_SECS)
+        return Load("kill", UNDER_FAULTS, secs, events)
+    kills, secs = _in_turn([[f"kill {target}" for target in turn] for turn in turns], PAUSE_SECS)
+    restarts = [f"{int(kill.partition('s ')[0]) + PAUSE_SECS}s restart" for kill in kills]
+    return Load("kill", UNDER_FAULTS, secs, (*kills, *restarts))
+
+
+def _kill_all(name: str, flags: str, members: int, obstacle: str | None) -> Load:
+    """Twice, because a store may damage its files only while it recovers."""
+    period = 4 if members == 1 else 9
+    events = [
+        f"{QUIET_SECS + turn * period + later}s {action} {member}"
+        for turn in range(2)
+        for later, action in enumerate(("kill", "restart"))
+        for member in range(members)
+    ]
+    return Load(name, flags, QUIET_SECS + period + 1 + QUIET_SECS, tuple(events), obstacle)

@@ -1,0 +1,53 @@
+"""A replicated store on PySyncObj: raft_store.py HOST PEER_HOST PEERS [VARIANT]. It is correct without a variant."""
+
+import sys
+
+from pysyncobj import SyncObj, SyncObjConf, SyncObjException, replicated
+from resp_server import OK, UNKNOWN, bulk, serve
+
+BUGS = ("followers-read-their-copy", "leader-reads-its-copy", "reply-before-commit")
+# In these variants the store is correct, too.
+STYLES = ("forwarding", "no-roles")
+COMMIT_SECS = 3
+
+
+class Store(SyncObj):
+    def __init__(self, own: str, others: list[str]) -> None:
+        # The default periods would let each command wait for 0.1 s.
+        super().__init__(own, others, SyncObjConf(autoTickPeriod=0.002, appendEntriesUseBatch=False, useFork=False))
+        self.records = {}
+
+    @replicated
+    def set(self, key: bytes, value: bytes) -> None:
+        self.records[key] = value
+
+    @replicated
+    def get(self, key: bytes) -> bytes | None:
+        return self.records.get(key)
+
+
+def execute(words: list[bytes]) -> bytes:
+    name, leads = words[0].upper(), store._isLeader()
+    if name == b"INFO" and variant != "no-roles":
+        return bulk(b"role:master\r\n" if leads else b"role:slave\r\n")
+    if (name, len(words)) not in ((b"GET", 2), (b"SET", 3)):
+        return UNKNOWN
+    if name == b"GET" and variant == ("leader-reads-its-copy" if leads else "followers-read-their-copy"):
+        return bulk(store.records.get(words[1]))
+    if not leads and variant != "forwarding":
+        return b"-READONLY this member does not lead\r\n"
+    try:
+        if name == b"GET":
+            return bulk(store.get(words[1], sync=True, timeout=COMMIT_SECS))
+        store.set(*words[1:], sync=variant != "reply-before-commit", timeout=COMMIT_SECS)
+        return OK
+    except SyncObjException as error:
+        return f"-ERR not committed: {error.errorCode}\r\n".encode()
+
+
+if __name__ == "__main__":
+    host, own, peers, *variants = sys.argv[1:]
+    variant = next(iter(variants), None)
+    assert variant in (None, *BUGS, *STYLES), variant
+    store = Store(own, [peer for peer in peers.split(",") if peer != own])
+    serve(host, execute)
