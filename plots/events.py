@@ -55,7 +55,8 @@ def read(directory: Path) -> list[RunEvent]:
 
 
 def _event(row: dict[str, str]) -> RunEvent:
-    name = " ".join(word for word in (row["action"], row["target"]) if word)
+    sides = row["event"].split()[2] if row["action"] == "cut" else ""
+    name = " ".join(word for word in (row["action"], row["target"], sides) if word)
     if row["server"] and row["server"] != row["target"]:
         name += f" (server {row['server']})"
     begin = float(row["begin_secs"])

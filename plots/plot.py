@@ -188,8 +188,8 @@ def draw_nodes(directory: Path, summary: Summary) -> None:
 
 
 def draw_violation(directory: Path, summary: Summary) -> None:
-    if found := summary.get("violation"):
-        violation.draw(found, events.read(directory), directory / "violation.png")
+    if summary.get("violation"):
+        violation.draw(summary, events.read(directory), directory / "violation.png")
 
 
 # Each function draws one or more figures from a run's directory and its summary.

@@ -62,6 +62,7 @@ class Summary(TypedDict, total=False):
     member_reads: dict[str, Any]
     pauses: list[list[float]]
     has_hang_ups: bool
+    has_partial_audit: bool
     # The launcher adds these.
     events: list[dict[str, Any]]
     hardware: dict[str, dict[str, Any]]

@@ -6,6 +6,7 @@ Microseconds and seconds may both matter in one violation. So the axis keeps onl
 from __future__ import annotations
 
 import bisect
+import math
 import textwrap
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,27 +14,33 @@ from typing import Any
 
 from matplotlib.axes import Axes
 
+from plots import violation_text
 from plots.events import RunEvent
 from plots.style import COLOURS, FAINT, FONT_POINTS, INK, SIZE_INCHES, legend_below, new_axes, save
+from plots.summary import Summary
 
 ROW_INCHES = 0.3
 AXIS_INCHES = 0.95
 BAR_HEIGHT = 0.3
 KEY_CHARACTERS_MAX = 40
 # The distance of a bar's open end from the outermost known time, in steps of the axis.
-OPEN_STEPS = 0.8
+OPEN_STEPS = 0.5
+# The audit's read has no time. It takes this many steps after all other operations.
+AUDIT_STEPS = 1.0
 Operation = dict[str, Any]
 
 
-def draw(violation: dict[str, Any], events: Sequence[RunEvent], path: Path) -> None:
+def draw(summary: Summary, events: Sequence[RunEvent], path: Path) -> None:
+    violation = summary["violation"]
     operations = sorted(violation["operations"], key=lambda it: (it["member"] is None, it["member"] or 0))
+    has_audit = any(it["begin_secs"] is None and it["end_secs"] is None for it in operations)
     known = [it[edge] for it in operations for edge in ("begin_secs", "end_secs") if it[edge] is not None]
-    faults = _faults_behind(events, known)
+    faults = _faults_behind(events, known, has_audit)
     times = sorted({*known, *(event.begin for _, event in faults)})
     figure, axes = new_axes()
     figure.set_figheight(AXIS_INCHES + ROW_INCHES * len(operations))
     figure.set_figwidth(1.3 * SIZE_INCHES[0])
-    limits = (-OPEN_STEPS, len(times) - 1 + OPEN_STEPS)
+    limits = (-OPEN_STEPS, len(times) - 1 + OPEN_STEPS + has_audit * AUDIT_STEPS)
     for row, operation in enumerate(operations):
         _draw_operation(axes, row, operation, times, limits)
     for number, event in faults:
@@ -41,7 +48,7 @@ def draw(violation: dict[str, Any], events: Sequence[RunEvent], path: Path) -> N
         axes.axvline(begin, color=FAINT, linestyle=":", label=f"{number}: {event.name}")
         axes.axvspan(begin, end, color=FAINT, alpha=0.15, linewidth=0, zorder=0)
         axes.annotate(str(number), (begin, 1), xycoords=("data", "axes fraction"), ha="center", va="bottom")
-    axes.set_yticks(range(len(operations)), [_member(operation) for operation in operations])
+    axes.set_yticks(range(len(operations)), [violation_text.place(summary, it) or "store" for it in operations])
     axes.set_xticks(range(len(times)), _time_labels(times), rotation=40, ha="right")
     axes.set(xlim=limits, ylim=(len(operations) - 0.6, -0.7))
     axes.grid(False, axis="y")
@@ -52,17 +59,15 @@ def draw(violation: dict[str, Any], events: Sequence[RunEvent], path: Path) -> N
     save(figure, path)
 
 
-def _faults_behind(events: Sequence[RunEvent], times: Sequence[float]) -> list[tuple[int, RunEvent]]:
-    """The events during the operations, and the last one before them, with their numbers in the other charts.
-
-    The audit's read has no time, and follows all events. So only the first event after the known times is added.
-    """
+def _faults_behind(events: Sequence[RunEvent], times: Sequence[float], has_audit: bool) -> list[tuple[int, RunEvent]]:
+    """The events that may explain a violation, with their numbers in the other charts."""
     numbered = list(enumerate(events, start=1))
     first, last = min(times, default=0.0), max(times, default=0.0)
-    before = [(number, event) for number, event in numbered if event.begin < first]
-    during = [(number, event) for number, event in numbered if first <= event.begin <= last]
-    after = [(number, event) for number, event in numbered if event.begin > last]
-    return [*before[-1:], *during] or after[:1]
+    during = [(number, event) for number, event in numbered if event.begin <= last and first <= event.end]
+    earlier = [(number, event) for number, event in numbered if event.end < first]
+    # The next event may have lost the write that the audit misses.
+    later = [(number, event) for number, event in numbered if has_audit and last < event.begin]
+    return [*during, *later[:1]] or earlier[-1:]
 
 
 def _place(times: list[float], secs: float) -> float:
@@ -75,20 +80,15 @@ def _place(times: list[float], secs: float) -> float:
 
 def _draw_operation(axes: Axes, row: int, operation: Operation, times: list[float], limits: tuple[float, float]) -> None:
     begin_secs, end_secs = operation["begin_secs"], operation["end_secs"]
-    right = limits[1] if end_secs is None else _place(times, end_secs)
-    if begin_secs is not None:
-        left = _place(times, begin_secs)
-    else:
-        left = limits[1] - OPEN_STEPS / 2 if end_secs is None else limits[0]
+    left = _place(times, -math.inf if begin_secs is None else begin_secs)
+    right = _place(times, math.inf if end_secs is None else end_secs)
+    if begin_secs is None and end_secs is None:
+        left, right = limits[1] - AUDIT_STEPS / 2, limits[1]
     colour = COLOURS[1] if operation["is_read"] else COLOURS[0]
     axes.barh(row, right - left, BAR_HEIGHT, left, color=colour, edgecolor=colour, linewidth=1)
     is_on_the_right = left > sum(limits) / 2
     at, side = (right, "right") if is_on_the_right else (left, "left")
     axes.text(at, row - BAR_HEIGHT / 2, operation["text"], ha=side, va="bottom", color=INK, fontsize=FONT_POINTS)
-
-
-def _member(operation: Operation) -> str:
-    return "store" if operation["member"] is None else f"member {operation['member']}"
 
 
 def _time_labels(times: Sequence[float]) -> list[str]:

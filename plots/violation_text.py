@@ -14,12 +14,18 @@ def time_text(operation: dict[str, Any]) -> str:
     return f"from {begin:.6f} s" if end is None else f"{begin:.6f} to {end:.6f} s"
 
 
-def lines(violation: dict[str, Any]) -> list[str]:
-    """One line for each operation."""
+def place(summary: Summary, operation: dict[str, Any]) -> str:
+    """The server that has answered; empty if it is unknown."""
+    noun = "member" if summary.get("member_reads") else "server"
+    return "" if operation["member"] is None else f"{noun} {operation['member']}"
+
+
+def lines(summary: Summary) -> list[str]:
+    """One line for each operation of the run's violation."""
     said = []
-    for operation in violation["operations"]:
-        place = "" if operation["member"] is None else f" at member {operation['member']}"
-        said.append(f"  {time_text(operation):<26} {operation['text']}{place}")
+    for operation in summary["violation"]["operations"]:
+        what = " at ".join(filter(None, [operation["text"], place(summary, operation)]))
+        said.append(f"  {time_text(operation):<26} {what}")
     return said
 
 

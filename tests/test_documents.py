@@ -57,7 +57,7 @@ def help_text(*words: object) -> str:
 
 
 def with_example(command: str) -> str:
-    return command.replace("mine.toml", "examples/go-store/store.toml")
+    return command.replace("mine.toml", "examples/go-store/store.toml").replace("raft.toml", "etcd-replicated")
 
 
 def cluster(command: str, tmp_path: Path) -> None:
@@ -170,6 +170,7 @@ KNOWN = {
     **dict.fromkeys(("pip install git+URL", "batchkv --version", "batchkv report logs/latest"), ignored),  # tests/test_package.py
     "batchkv example": ignored,  # tests/test_package.py
     "batchkv run": installed_run,
+    "batchkv check": lambda command, tmp_path: study_in_turns(command.replace("batchkv", "./run-study.sh"), tmp_path),
     "batchkv study": lambda command, tmp_path: study(command.removeprefix("batchkv "), tmp_path),
     "./run-cluster.sh": cluster,
     "sudo ./run-cluster.sh": cluster_as_root,
@@ -203,6 +204,7 @@ KNOWN = {
     ".venv/bin/python -m bench.grpc_batches": lambda command, _: help_text(*shlex.split(command)),
     ".venv/bin/python -m pytest": ignored,
     ".venv/bin/python tests/restarts.py": lambda *_: help_text(".venv/bin/python", "tests/restarts.py"),
+    ".venv/bin/python tests/planted_bugs.py": lambda *_: help_text(".venv/bin/python", "tests/planted_bugs.py"),
     ".venv/bin/python tests/soak.py": lambda *_: help_text(".venv/bin/python", "tests/soak.py"),
     ".venv/bin/python tests/sentinel_pauses.py": lambda *_: help_text(".venv/bin/python", "tests/sentinel_pauses.py"),
     ".venv/bin/python tests/nemesis.py": lambda *_: help_text(".venv/bin/python", "tests/nemesis.py"),

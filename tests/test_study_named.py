@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 import pytest
 from documents import readme_runs
+from planted_bugs import description
 from support import BY_COUNT, PROGRAMS
 from user_shell import (
     FEW_RECORDS,
@@ -110,6 +111,13 @@ def durability(shell: UserShell) -> None:
     assert all(float(row[column]) > 0 for row in rows for column in ("put_secs", "get_secs", "delete_secs"))
 
 
+def check(shell: UserShell) -> None:
+    """test_check.py has the loads. A broken contract ends the first round."""
+    shell.studies.mkdir()
+    store = description(shell.studies, is_replicated=False, variant="strips-values")
+    assert "The store must keep a value" in shell.study("check", store, "--repetitions", 2, codes=(1,))
+
+
 def report(shell: UserShell) -> None:
     shell.short_study("sweep", "--repetitions", "2", "--no-report")
     assert not (shell.studies / "sweep/report.html").exists()
@@ -118,6 +126,7 @@ def report(shell: UserShell) -> None:
 
 
 WITHOUT_GRID: dict[str, Callable[[UserShell], None]] = {
+    "check": check,
     "compare": compare,
     "stores": stores,
     "knee": knee,

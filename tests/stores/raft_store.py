@@ -5,7 +5,8 @@ import sys
 from pysyncobj import SyncObj, SyncObjConf, SyncObjException, replicated
 from resp_server import OK, UNKNOWN, bulk, serve
 
-BUGS = ("followers-read-their-copy", "leader-reads-its-copy", "reply-before-commit")
+# Each bug, with a load of `check` that must find it.
+BUGS = {"followers-read-their-copy": "races", "leader-reads-its-copy": "cut", "reply-before-commit": "cut"}
 # In these variants the store is correct, too.
 STYLES = ("forwarding", "no-roles")
 COMMIT_SECS = 3
@@ -13,8 +14,15 @@ COMMIT_SECS = 3
 
 class Store(SyncObj):
     def __init__(self, own: str, others: list[str]) -> None:
-        # The default periods would let each command wait for 0.1 s.
-        super().__init__(own, others, SyncObjConf(autoTickPeriod=0.002, appendEntriesUseBatch=False, useFork=False))
+        settings = SyncObjConf(
+            bindAddress=own,
+            # The default periods would let each command wait for 0.1 s.
+            autoTickPeriod=0.002,
+            appendEntriesPeriod=0.005,
+            # While a member receives a snapshot, PySyncObj 0.3.17 applies the uncommitted entries of its old log.
+            logCompactionMinEntries=1 << 30,
+        )
+        super().__init__(own, others, settings)
         self.records = {}
 
     @replicated

@@ -229,6 +229,8 @@ class EventRunner:
             found = self._find(event)
         outcome.begin_secs = self._now()
         if event.action == "cut":
+            if event.has_role and len(found) == 1:
+                (outcome.server,) = found.values()
             return self._cut(outcome, links(event, found, len(self._servers)))
         (outcome.server,) = found.values()
         act = {"restart": self._start_again, "pause": self._pause, "slow": self._slow, "drain": self._drain}

@@ -198,9 +198,9 @@ pub(crate) struct RunArgs {
     /// From the launcher: the seconds of the measured window in which it disturbs the servers
     #[arg(long, hide = true)]
     pub(crate) fault_secs: Option<FaultPlan>,
-    /// From the study check: ends at once if the store lacks a feature that the run needs
+    /// From the study check: ends at once if the store lacks a feature that the run needs, and limits the stages after the window
     #[arg(long, hide = true)]
-    pub(crate) only_if_supported: bool,
+    pub(crate) for_check: bool,
     /// From the launcher: the name in the store's description
     #[arg(long, hide = true)]
     pub(crate) store_name: Option<String>,

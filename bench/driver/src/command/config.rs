@@ -55,8 +55,8 @@ pub(crate) struct Config {
     pub(crate) reconnects: bool,
     /// Present if the launcher has started the store for this run: the bytes of memory of each known machine, by its id.
     pub(crate) started_store: Option<BTreeMap<u64, u64>>,
-    /// Whether the run first makes sure that the store has the features that it needs.
-    pub(crate) only_if_supported: bool,
+    /// Whether the run is a load of the study `check`, which may use features that the store lacks, and must be short.
+    pub(crate) is_for_check: bool,
     /// Present in a run with events.
     pub(crate) faults: Option<FaultPlan>,
     /// The records that a reader asks each member for. Empty if the run has no such readers, whatever the store is.
@@ -168,7 +168,7 @@ impl Config {
             targets,
             reconnects: !args.restarted_shards.is_empty(),
             started_store: targets::started_store(args),
-            only_if_supported: args.only_if_supported,
+            is_for_check: args.for_check,
             faults: args.fault_secs.clone(),
             member_records: member_records(args, &spec),
             unsettled_loads: Arc::default(),

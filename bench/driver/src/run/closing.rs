@@ -18,6 +18,10 @@ const SHORT_ROUND_TIME: Duration = Duration::from_millis(50);
 const SHORT_CLOSING_TIME: Duration = Duration::from_secs(2);
 /// The closing part with histories sends for at most this long. A slow store then has shorter histories.
 const CLOSING_TIME: Duration = Duration::from_secs(8);
+/// The study `check` has small batches in its window already.
+const CHECK_CLOSING_TIME: Duration = Duration::from_millis(500);
+/// The study `check` reads back for at most this long, because a fault may leave a store very slow.
+const CHECK_READ_BACK_TIME: Duration = Duration::from_secs(20);
 
 impl Run {
     /// Reads the written records, or a sample of them, after all writes: every acknowledged write must be there.
@@ -32,8 +36,12 @@ impl Run {
         };
         self.progress.begin(activity, Instant::now());
         self.command(Command::ReadBack);
-        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
-        self.outcome.has_read_back = !self.is_ending();
+        if self.config.is_for_check {
+            self.outcome.has_partial_audit = !self.stop_after(CHECK_READ_BACK_TIME).await;
+        } else {
+            self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+        }
+        self.outcome.has_read_back = !self.is_ending() && !self.outcome.has_partial_audit;
     }
 
     /// All clients send a few small batches at the same time, and record their histories. A run that is ending skips this.
@@ -42,7 +50,12 @@ impl Run {
             return;
         }
         self.progress.begin(Activity::Closing, Instant::now());
-        self.closing_round(0, CLOSING_TIME).await;
+        let time = if self.config.is_for_check {
+            CHECK_CLOSING_TIME
+        } else {
+            CLOSING_TIME
+        };
+        self.closing_round(0, time).await;
         self.meet(BarrierPoint::CLOSED).await;
     }
 
@@ -72,9 +85,21 @@ impl Run {
     /// Sends closing batches for at most `time`, and waits for their answers.
     async fn closing_round(&mut self, round: u64, time: Duration) {
         self.command(Command::Close { round });
+        self.stop_after(time).await;
+    }
+
+    /// Lets the workers send for at most `time`, and waits for their answers. Returns whether they had finished by then.
+    async fn stop_after(&mut self, time: Duration) -> bool {
         let end = Instant::now() + time;
         while self.done < self.workers.len() && !self.is_ending() && self.event(Some(end)).await {}
+        let has_finished = self.done == self.workers.len();
         self.broadcast(Command::Stop);
-        self.all_done(Some(Instant::now() + READ_BACK_TIME)).await;
+        let limit = if self.config.is_for_check {
+            self.drain_time()
+        } else {
+            READ_BACK_TIME
+        };
+        self.all_done(Some(Instant::now() + limit)).await;
+        has_finished
     }
 }

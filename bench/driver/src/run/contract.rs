@@ -67,7 +67,7 @@ impl Run {
         if let Some(target) = config.targets.first().filter(|it| it.chooses_member()) {
             self.choose_member(target).await?;
         }
-        if let Some(target) = config.targets.first().filter(|_| config.only_if_supported)
+        if let Some(target) = config.targets.first().filter(|_| config.is_for_check)
             && let Some(feature) = target.first_unsupported().await
         {
             bail!(Unsupported(feature));

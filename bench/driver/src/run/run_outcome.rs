@@ -36,6 +36,8 @@ pub(crate) struct RunOutcome {
     pub(crate) store: StoreFacts,
     /// Whether all written records, or their sample, were read back.
     pub(crate) has_read_back: bool,
+    /// Whether a time limit has ended the reading back.
+    pub(crate) has_partial_audit: bool,
     /// Present if this client has read each member.
     pub(crate) read_members: Option<ReadMembers>,
     /// The resources that this machine used; `None` if the kernel does not count them.

@@ -46,6 +46,8 @@ Flags; a flag of a run, like --hosts-file or --server-args, may stand on either 
   -h, --help             a summary, or this text"""
 # The flags of a run that the study sets itself.
 RESERVED = ("--store", "--target", "--hosts", "--event", "--replicas", "--logs")
+# The client then ends at once if the store lacks a feature, and limits the stages after the window.
+FOR_CHECK = "--for-check"
 # Sentinels must fail over while a member is away.
 DOWN_AFTER_MILLIS = 1000
 NAME_WIDTH, STATUS_WIDTH = 18, 11
@@ -76,7 +78,7 @@ class Check(Series):
         if config.store is None:
             return Subject(config.replicas or 1, is_durable=bool(config.replicas), tells_roles=True)
         members = config.replication.members if config.replication else 1
-        return Subject(members, config.store.is_durable)
+        return Subject(members, config.store.is_durable, protocol=config.store.protocol)
 
     def _request(self, load: Load, round_number: int) -> Request:
         counts = {"--servers": self._subject.members, "--clients": 1, "--seed": round_number if round_number > 1 else 0}
@@ -118,7 +120,7 @@ class Check(Series):
 
     def _try(self, load: Load, round_number: int) -> Finding:
         request = self._request(load, round_number)
-        outcome = self.runner.run(self.folder.path, replace(request, words=[*request.words, "--only-if-supported"]))
+        outcome = self.runner.run(self.folder.path, replace(request, words=[*request.words, FOR_CHECK]))
         if lost := outcome.failure(SshFailed.kind):
             raise SshFailed(lost.get("message") or lost["reason"])
         self._learn_roles(outcome)

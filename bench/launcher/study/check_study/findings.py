@@ -59,7 +59,10 @@ def _reason(summary: Summary, *rules: str) -> str | None:
 def _wrong_answer(summary: Summary) -> str | None:
     violation = summary.get("violation")
     if violation and (reason := _reason(summary, violation["rule"])):
-        return "\n".join([reason, *violation_text.lines(violation)])
+        # The reasons of the other rules list the same operations again.
+        if violation["rule"] != "stale-members":
+            reason = f"{reason.partition(', but ')[0]}, but not so for key {violation['key']!r}:"
+        return "\n".join([reason, *violation_text.lines(summary)])
     return _reason(summary, *WRONG_ANSWERS)
 
 
@@ -77,6 +80,8 @@ def _of_whole_run(summary: Summary, has_members: bool) -> Finding:
     events = summary.get("events", ())
     if missed := next((event for event in events if not event["took"]), None):
         return Finding(NOT_TRIED, f"the event {missed['event']!r} did not take effect: {missed['detail']}")
+    if summary.get("has_partial_audit"):
+        return Finding(NOT_TRIED, "no answer was wrong, but the store became too slow for the audit")
     failures = _reason(summary, "refused", "unknown")
     if failures and summary.get("has_hang_ups") and not has_members and not events:
         return Finding(BUG, failures)

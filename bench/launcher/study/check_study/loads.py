@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 # Every value is compared with the whole history of its key, and every write is read back.
 CHECKED = "--warmup-secs 0 --audit --check-linearizability 1"
@@ -31,6 +31,7 @@ class Subject:
     is_durable: bool
     tells_roles: bool = False
     cut_obstacle: str | None = None  # why its links cannot be cut
+    protocol: str = ""  # of another store
 
     @property
     def minority(self) -> int:
@@ -64,12 +65,13 @@ WITHOUT_FAULTS = (
     Load("changing-lengths", f"--workload A --records 8 --value-bytes 24..1000 {RACING}", 3),
     Load("long-values", f"--workload A --records 8 --value-bytes 24..100000 {RACING}", 2),
     Load("deletes", f"--mix read=0.5,update=0.3,delete=0.2 --records 16 {RACING}", 3),
-    Load("expiry", f"--mix read=0.9,update=0.1 --records 64 --ttl 600ms --rate 1000 {RACING}", 4),
 )  # fmt: skip
+EXPIRY = Load("expiry", f"--mix read=0.9,update=0.1 --records 64 --ttl 600ms --rate 1000 {RACING}", 4)
 
 
 def loads(subject: Subject) -> list[Load]:
     found = list(WITHOUT_FAULTS)
+    found.append(replace(EXPIRY, obstacle="the client has no expiry for etcd") if subject.protocol == "etcd" else EXPIRY)
     if subject.members > 1:
         found += _of_minority(subject)
     obstacle = None if subject.is_durable else "only a store with durable = true is restarted"

@@ -71,3 +71,10 @@ def test_the_ports_of_a_server_are_those_of_its_process() -> None:
     sockets = " ".join(f'LISTEN 0  128  {at}  *:*  users:(("a b",pid={pid},fd=3))' for at, pid in listeners)
     assert listening_ports(sockets, "10.0.0.1", 80) == [80, 90, 41234]
     assert listening_ports(sockets, "10.0.0.1", 81) == []
+
+
+def test_the_second_port_of_another_store_is_cut_even_if_another_process_has_it() -> None:
+    connections = Connections(("a:80", "b:80", "c:0"), True, BARRIER_PORT, ("a:90", "b:91"))
+    connections.ports = [[80], [80]]
+    assert [flow.port for flow in connections.flows((0, 1))] == [80, 91, 80, 90]
+    assert [flow.port for flow in connections.flows((2, 1))] == [80, 91]

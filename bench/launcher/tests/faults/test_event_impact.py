@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench.launcher.faults.event_impact import Second, add_effects, read_throughput
+from bench.launcher.faults.event_impact import Second, add_effects, add_outages, read_throughput
 from bench.launcher.faults.events import Effect, Outcome, parse
 
 
@@ -64,3 +64,13 @@ def test_seconds_that_cannot_be_read_are_none(tmp_path: Path) -> None:
     assert read_throughput(path) == []
     path.write_text(f"{names}\n1,0.5,5,1,2,3,4,5,6\n")
     assert read_throughput(path) == [Second(1, 5, 1, 2, 3, 4, 5, 6)]
+
+
+def test_a_pause_counts_for_the_fault_that_has_caused_it() -> None:
+    def outages(**summary: object) -> list[tuple]:
+        outcomes = [Outcome(parse(f"{begin} kill 0"), 0, begin, took=True) for begin in (2, 2.1, 8, 9.5, 20)]
+        add_outages({"pauses": [[1, 1.5], [2, 3.2], [7.99, 10]], "flags": {"silence-limit": "1"}} | summary, outcomes)
+        return [(outcome.effect.outage_secs, outcome.effect.silence_limit_secs) for outcome in outcomes]
+
+    assert outages() == [(1.2, 1), (1.1, 1), (2, 1), (0.5, 1), (0, 1)]
+    assert outages(findings=[{"rule": "failed"}]) == [(None, None)] * 5

@@ -33,6 +33,9 @@ pub struct SummaryExtension {
     /// Whether another store has closed a connection with unanswered operations, or the client has left a silent member.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_hang_ups: bool,
+    /// Whether the study `check` has ended the audit at its time limit.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_partial_audit: bool,
     /// Present in a run with events.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pauses: Option<Pauses>,

@@ -20,14 +20,14 @@ pub(super) fn stale_members(facts: Option<&MemberFacts<'_>>) -> Checked {
         return not_asked(format!("the store allows stale values; {}", reads.words()));
     }
     let problem = violation.map(|violation| {
-        let lines = violation.lines("member");
-        let words = lines.map(|line| line.split_whitespace().collect::<Vec<_>>().join(" "));
+        let mut reads = violation.operations.iter().filter(|it| it.is_read);
+        let member = reads.next_back().and_then(|it| it.member);
+        let member = member.map_or("a member".into(), |number| format!("member {number}"));
         format!(
-            "A member must refuse a get or return the latest value, but these operations on key '{}' have no valid order: {}. \
-             Usually a follower or a deposed leader reads its own copy. If that is intended, add stale-reads = true to the \
-             store's description.",
+            "A member must refuse a get or return the latest value, but {member} returned a stale one for key '{}'. Usually a \
+             follower or a deposed leader reads its own copy. If that is intended, add stale-reads = true to the store's \
+             description.",
             violation.key,
-            words.collect::<Vec<_>>().join("; "),
         )
     });
     let on = format!(

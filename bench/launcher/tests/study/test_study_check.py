@@ -1,0 +1,76 @@
+"""The loads of `check`, and what it counts as a bug."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from bench.launcher.command_line.arguments import parse
+from bench.launcher.faults import events
+from bench.launcher.study.check_study import findings, loads
+from bench.launcher.study.check_study.findings import BUG, NOT_TRIED, PASSED
+from bench.launcher.study.check_study.loads import Subject
+from bench.launcher.study.engine.outcome import Outcome
+
+SOUND = {"verified": 9, "audit": {"acknowledged": 5}, "errors": 0, "unknown_ops": 0, "findings": []}
+
+
+@pytest.mark.parametrize("members", [1, 2, 3, 4, 5, 7])
+@pytest.mark.parametrize("tells_roles", [False, True])
+@pytest.mark.parametrize("is_durable", [False, True])
+def test_only_a_minority_is_disturbed_and_only_a_durable_store_restarted(members: int, tells_roles: bool, is_durable: bool) -> None:
+    subject = Subject(members, is_durable, tells_roles)
+    for load in (load for load in loads.loads(subject) if not load.obstacle):
+        planned = parse(load.words).events
+        events.check_nodes(planned, members, 1, links_change=True)
+        events.check_window(planned, load.secs)
+        assert is_durable or all(event.action != "restart" for event in planned)
+        if load.name.startswith("kill-all"):
+            assert {event.target for event in planned if event.at_secs == loads.QUIET_SECS} == set(map(str, range(members)))
+            continue
+        for at_secs in {event.at_secs for event in planned}:
+            assert sum(len(event.targets) for event in planned if event.at_secs == at_secs) <= subject.minority
+        if load.name in ("pause", "cut") and not tells_roles:
+            assert {target for event in planned for target in event.targets} == set(map(str, range(members)))
+
+
+def found(*rules: str) -> list[dict[str, str]]:
+    return [{"rule": rule, "reason": rule} for rule in rules]
+
+
+@pytest.mark.parametrize(
+    ("changes", "has_members", "status"),
+    [
+        ({}, False, PASSED),
+        ({"findings": found("stalled", "wrong-mix", "counts-do-not-fit")}, False, PASSED),
+        ({"findings": found("unknown", "lost-writes")}, False, BUG),
+        ({"findings": found("stale-members")}, True, BUG),
+        ({"findings": found("failed")}, True, BUG),
+        ({"findings": found("unknown"), "failed_share": 0.01}, False, NOT_TRIED),
+        ({"findings": found("unknown"), "has_hang_ups": True}, False, BUG),
+        ({"findings": found("unknown"), "has_hang_ups": True, "failed_share": 0.01}, True, PASSED),
+        ({"findings": found("refused"), "failed_share": 0.5}, True, NOT_TRIED),
+        ({"findings": found("nothing-measured")}, False, NOT_TRIED),
+        ({"has_partial_audit": True}, True, NOT_TRIED),
+        ({"events": [{"event": "2s kill leader", "took": False, "detail": ""}]}, True, NOT_TRIED),
+    ],
+)
+def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> None:
+    assert findings.judge(Outcome(1, Path(), [], SOUND | changes), "", has_members).status == status
+
+
+@pytest.mark.parametrize(
+    ("kind", "role", "reason", "complaints", "status"),
+    [
+        ("unsupported", "client", "", "", NOT_TRIED),
+        ("contract", "client", "", "", BUG),
+        ("failed", "server", "failed", "the store ended with exit code 3", BUG),
+        ("failed", "server", "failed", "OSError: [Errno 98] Address already in use", NOT_TRIED),
+        ("failed", "server", "did not start", "No module named raft", NOT_TRIED),
+        ("failed", "server", "did not start", "The store must answer a get.", BUG),
+    ],
+)
+def test_a_run_without_a_summary(kind: str, role: str, reason: str, complaints: str, status: str) -> None:
+    failure = {"kind": kind, "role": role, "node": "node0", "reason": reason, "message": "text"}
+    assert findings.judge(Outcome(1, Path(), [failure], None), complaints, has_members=False).status == status

@@ -1,0 +1,130 @@
+"""The study `check` finds planted bugs, and accuses no correct store. planted_bugs.py repeats all bugs."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+import test_ssh
+from planted_bugs import BUGS, description, single_store, try_load, try_variant
+from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent
+from user_shell import UserShell
+
+from bench.launcher.faults import user_namespace
+from bench.launcher.study.check_study.findings import BUG, NOT_TRIED
+
+MISSING = [name for name in ("redis-server", "etcd") if not shutil.which(name)]
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT),
+    pytest.mark.skipif(bool(MISSING), reason=f"not installed: {MISSING}"),
+]
+experiment = test_ssh.experiment
+cuts = pytest.mark.skipif(user_namespace.obstacle() is not None, reason=str(user_namespace.obstacle()))
+LOAD = ("--workload", "A", "--records", "8", "--rate", "200", "--warmup-secs", "0")
+
+
+@pytest.mark.parametrize(
+    ("bug", "words"),
+    [
+        ("cache-of-connection", "Each operation must take effect once"),
+        ("evicts-silently", "the audit found nothing"),
+        ("crash-when-large", "exit code 3"),
+        ("cuts-keys", "takes different keys for one"),
+        ("keeps-old-tail", "extra bytes"),
+        ("delete-uncovers-old-value", "must"),
+        ("expires-early", "found nothing"),
+        ("buffers-log", "found nothing"),
+        ("followers-read-their-copy", "A member must refuse a get or return the latest value"),
+        pytest.param("leader-reads-its-copy", "A member must refuse", marks=[cuts, pytest.mark.deployments]),
+        pytest.param("reply-before-commit", "must", marks=[cuts, pytest.mark.deployments]),
+    ],
+)
+def test_a_load_finds_its_bug(bug: str, words: str, tmp_path: Path) -> None:
+    finding = try_variant(bug, BUGS[bug], tmp_path, PROGRAMS)
+    assert finding.status == BUG and words in finding.text, finding.text
+
+
+@pytest.mark.parametrize(("style", "load"), [(style, load) for style, loads in single_store.STYLES.items() for load in loads])
+def test_an_open_refusal_is_no_bug(style: str, load: str, tmp_path: Path) -> None:
+    finding = try_variant(style, load, tmp_path, PROGRAMS)
+    assert finding.status == NOT_TRIED and "ERR" in finding.text, finding.text
+
+
+def test_the_printed_command_repeats_a_bug_and_its_report_shows_it(shell: UserShell, tmp_path: Path) -> None:
+    store = description(tmp_path, is_replicated=False, variant="cache-of-connection")
+    said = shell.study("check", store, "--on-failure", "stop", "--no-report", codes=(1,))
+    assert "Not tried: races, " in said and said.endswith("A bug showed in: contract.\n"), said
+    command = shlex.split(said.partition("repeat: ")[2].partition("\n")[0])
+    repeated = shell.run(*command, "--logs", shell.logs, codes=(1,))
+    assert "violation   these operations on key" in repeated
+    page = (shell.logs / "latest/report.html").read_text()
+    assert page.index('alt="The violation"') < page.index('id="pictures"')
+
+
+def test_a_store_that_does_not_start_is_not_checked(shell: UserShell, tmp_path: Path) -> None:
+    store = description(tmp_path, is_replicated=False, variant="no-such-variant")
+    assert "AssertionError: no-such-variant" in shell.study("check", store, codes=(2,))
+
+
+@pytest.mark.deployments
+@cuts
+@pytest.mark.parametrize(
+    ("store", "untried"),
+    [
+        ("single", None),
+        ("raft", "deletes, expiry, kill-all-idle, kill-all-busy"),
+        ("etcd-replicated", "expiry"),
+        ("batchkv-replicated", None),
+    ],
+)
+def test_a_correct_store_passes(store: str, untried: str | None, shell: UserShell, tmp_path: Path) -> None:
+    named = store if store.endswith("-replicated") else description(tmp_path, is_replicated=store == "raft")
+    said = shell.study("check", named)
+    assert (f"Not tried: {untried}." in said) if untried else ("Not tried" not in said), said
+    assert "That is no proof" in said
+
+
+@pytest.mark.deployments
+@cuts
+def test_asynchronous_redis_loses_writes_in_a_cut(tmp_path: Path) -> None:
+    words = ["--store", "redis-replicated-async", "--down-after-ms", "1000"]
+    assert try_load("cut", words, 3, tmp_path, PROGRAMS).status == BUG
+    assert json.loads((tmp_path / "latest/summary.json").read_text())["audit"]["lost"] > 0
+
+
+def test_etcd_outlasts_the_kill_of_its_leader(real: Launcher) -> None:
+    done = real.run("--local", "--no-plots", "--store", "etcd-replicated", *LOAD, "--secs", "3", "--event", "1s kill leader")
+    summary = json.loads((real.latest / "summary.json").read_text())
+    assert (done.returncode, summary["audit"]["lost"]) == (0, 0), done.stdout + done.stderr
+    (event,) = summary["events"]
+    assert event["outage_secs"] > 0 and event["silence_limit_secs"] == 1
+    assert "outage      1s kill leader: " in done.stdout
+    assert all(member["answered"] for member in summary["member_reads"]["members"])
+
+
+@cuts
+def test_links_are_cut_without_root(real: Launcher, tmp_path: Path) -> None:
+    as_user = ["unshare", "--map-user=1000", "--map-group=1000"] if os.geteuid() == 0 else []
+    store = description(tmp_path, is_replicated=True, variant="no-roles")
+    words = ("--local", "--no-plots", "--isolate", "--store", str(store), *LOAD, "--secs", "2", "--event", "0 cut 2|rest 1s")
+    done = subprocess.run([*as_user, *real.command(*words)], capture_output=True, text=True, cwd=CHECKOUT, timeout=RUN_SECS_MAX, check=False)
+    assert done.returncode == 0 and "event       0 cut 2|rest 1s" in done.stdout, done.stdout + done.stderr
+
+
+@pytest.mark.deployments
+@pytest.mark.xdist_group("nodes")
+@pytest.mark.parametrize(("variant", "code"), [(None, 0), ("leader-reads-its-copy", 1)])
+def test_members_are_cut_over_ssh(
+    variant: str | None, code: int, real: Launcher, experiment: test_ssh.Experiment, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    experiment.host(real, monkeypatch)
+    store = description(tmp_path, is_replicated=True, variant=variant)
+    done = real.run("--store", str(store), *LOAD, "--secs", "12", "--event", "1s cut leader|rest 10s")
+    assert done.returncode == code and "event       1s cut" in done.stdout, done.stdout + done.stderr
+    assert ("A member must refuse a get" in done.stdout) == bool(variant)
