@@ -22,7 +22,7 @@ DOUBTS = {
 }
 SETTINGS = (
     "not-checked", "not-loaded", "not-verified", "clock-set", "clients-limit", "shared-machine", "conflicts",
-    "repeated-answers",
+    "repeated-answers", "planned-faults",
 )  # fmt: skip
 NOTES = ("ended-by-hand", "few-hits", "unsteady", "client-late", "link-full")
 # The share of the time from which a thread counts as full.

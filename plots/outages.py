@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from plots.summary import Summary
+from plots.summary import FIRST_LEADER, Summary
 
 # The client keeps no shorter pause.
 PAUSE_SECS_MIN = 0.1
@@ -21,7 +21,7 @@ def limit_text(summary: Summary) -> str:
     """When the client of a run with events leaves a silent server."""
     if limit := summary.get("flags", {}).get("silence-limit"):
         return f"after {float(limit):g} s"
-    has_leader = summary.get("cluster") or "first_leader" in summary.get("store", {})
+    has_leader = summary.get("cluster") or FIRST_LEADER in summary.get("store", {})
     return "when the store names a new leader" if has_leader else "never"
 
 

@@ -10,6 +10,9 @@ WRONG_ANSWERS = {
     "not-atomic",
 }  # fmt: skip
 
+# The key of `store` that has the number of the first leader, if the members tell their roles.
+FIRST_LEADER = "first_leader"
+
 
 class Finding(TypedDict, total=False):
     rule: str
@@ -62,6 +65,7 @@ class Summary(TypedDict, total=False):
     member_reads: dict[str, Any]
     pauses: list[list[float]]
     has_hang_ups: bool
+    has_store_failed: bool
     has_partial_audit: bool
     # The launcher adds these.
     events: list[dict[str, Any]]

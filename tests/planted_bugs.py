@@ -20,7 +20,7 @@ import raft_store  # noqa: E402
 import single_store  # noqa: E402
 
 from bench.launcher.common import installation  # noqa: E402
-from bench.launcher.study.check_study import findings, loads  # noqa: E402
+from bench.launcher.study.check_study import loads, results  # noqa: E402
 from bench.launcher.study.check_study.check import FOR_CHECK  # noqa: E402
 from bench.launcher.study.engine.execution import Execution  # noqa: E402
 from bench.launcher.study.engine.outcome import COMPLAINTS  # noqa: E402
@@ -38,16 +38,16 @@ def description(directory: Path, is_replicated: bool, variant: str | None = None
     return path
 
 
-def try_load(name: str, store_words: list[str], members: int, logs: Path, programs: Path) -> findings.Finding:
+def try_load(name: str, store_words: list[str], members: int, logs: Path, programs: Path) -> results.Result:
     subject = loads.Subject(members, is_durable=members == 1, tells_roles=True)
     load = next(load for load in loads.loads(subject) if load.name == name)
     place = ["--local", "--bin-dir", str(programs), *["--isolate"] * load.cuts_links]
     execution = Execution(installation.LAUNCHER, [*store_words, *place, *load.words, FOR_CHECK], logs, programs)
     execution.execute(lambda _: None)
-    return findings.judge(execution.outcome(), (logs / COMPLAINTS).read_text(), members > 1)
+    return results.judge(execution.outcome(), (logs / COMPLAINTS).read_text(), members > 1)
 
 
-def try_variant(variant: str, load: str, directory: Path, programs: Path) -> findings.Finding:
+def try_variant(variant: str, load: str, directory: Path, programs: Path) -> results.Result:
     is_replicated = variant in (*raft_store.BUGS, *raft_store.STYLES)
     store_words = ["--store", str(description(directory, is_replicated, variant))]
     return try_load(load, store_words, 3 if is_replicated else 1, directory / "logs", programs)
@@ -65,7 +65,7 @@ def main() -> int:
     for bug in arguments.bugs or BUGS:
         with tempfile.TemporaryDirectory() as directory:
             found = [try_variant(bug, BUGS[bug], Path(directory), arguments.bin_dir.resolve()) for _ in range(arguments.runs)]
-        missed = [finding for finding in found if finding.status != findings.BUG]
+        missed = [result for result in found if result.status != results.BUG]
         shown = (missed or found)[0]
         print(f"{bug:<26} {BUGS[bug]:<17} {len(found) - len(missed)} of {len(found)}  {shown.status}: {shown.text}", flush=True)
         code |= len(found) - len(missed) < FOUND_SHARE_MIN * len(found)

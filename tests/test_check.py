@@ -16,7 +16,7 @@ from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher,
 from user_shell import UserShell
 
 from bench.launcher.faults import user_namespace
-from bench.launcher.study.check_study.findings import BUG, NOT_TRIED
+from bench.launcher.study.check_study.results import BUG, NOT_TRIED
 
 MISSING = [name for name in ("redis-server", "etcd") if not shutil.which(name)]
 pytestmark = [
@@ -46,14 +46,14 @@ LOAD = ("--workload", "A", "--records", "8", "--rate", "200", "--warmup-secs", "
     ],
 )
 def test_a_load_finds_its_bug(bug: str, words: str, tmp_path: Path) -> None:
-    finding = try_variant(bug, BUGS[bug], tmp_path, PROGRAMS)
-    assert finding.status == BUG and words in finding.text, finding.text
+    result = try_variant(bug, BUGS[bug], tmp_path, PROGRAMS)
+    assert result.status == BUG and words in result.text, result.text
 
 
 @pytest.mark.parametrize(("style", "load"), [(style, load) for style, loads in single_store.STYLES.items() for load in loads])
 def test_an_open_refusal_is_no_bug(style: str, load: str, tmp_path: Path) -> None:
-    finding = try_variant(style, load, tmp_path, PROGRAMS)
-    assert finding.status == NOT_TRIED and "ERR" in finding.text, finding.text
+    result = try_variant(style, load, tmp_path, PROGRAMS)
+    assert result.status == NOT_TRIED and "ERR" in result.text, result.text
 
 
 def test_the_printed_command_repeats_a_bug_and_its_report_shows_it(shell: UserShell, tmp_path: Path) -> None:

@@ -66,6 +66,10 @@ class ReplicaSet(Members):
         writing = self._writing(found)
         return max(found, key=lambda member: (member in writing, claims[member].term))
 
+    def has_follower(self) -> bool:
+        claims = _ask_all(range(len(self.hosts)), self._claim, lambda claim: not claim.leads)
+        return not all(claim.leads for claim in claims.values())
+
     def await_leader(self, supervisor: Supervisor, limit_secs: float) -> int | None:
         """The first leader. None if the store takes writes and names no leader, or at the time limit."""
         deadline = time.monotonic() + limit_secs

@@ -25,13 +25,12 @@ from bench.launcher.other_stores.known_stores import SENTINEL
 from bench.launcher.other_stores.store_description import Replication, StoreDescription
 from bench.launcher.programs.names import SERVER_BINARY
 from bench.launcher.supervision.program import Program
+from plots.summary import FIRST_LEADER
 
 # A sentinel needs a file that it can rewrite. $0 is the program, and $1 the file's text.
 START_SENTINEL = 'printf %s "$1" >sentinel.conf && exec "$0" sentinel.conf --sentinel'
-# Unless an event names a role, the launcher waits only this long for a leader. The client explains a longer wait.
+# The wait for a leader, if the run can do without knowing it. The client then searches for one, and explains a failure.
 LEADER_SECS = 5
-# The key of a store's record that has the number of its first leader, if the members tell their roles.
-FIRST_LEADER = "first_leader"
 
 
 class ReplicatedStore(DescribedStore):
@@ -124,7 +123,9 @@ class ReplicatedStore(DescribedStore):
         leader = members.await_leader(servers.supervisor, WHOLE_SECS if is_needed else LEADER_SECS)
         if leader is None and with_role:
             raise UsageError(f"--event {with_role.text!r}: no member claims to lead: {NO_ROLES}")
-        _keep_leader(servers, leader)
+        # If all members claim to lead, their claims say nothing.
+        if leader is not None and members.has_follower():
+            _keep_leader(servers, leader)
 
     def members(self, servers: Servers) -> Members:
         return ReplicaSet(self.store.protocol, servers.plan.hosts, ())
@@ -155,8 +156,8 @@ class RespCluster(ReplicatedStore):
         servers.kill()
 
 
-def _keep_leader(servers: Servers, leader: int | None) -> None:
-    if leader is not None and servers.record.store:
+def _keep_leader(servers: Servers, leader: int) -> None:
+    if servers.record.store:
         servers.record.store[FIRST_LEADER] = str(leader)
 
 

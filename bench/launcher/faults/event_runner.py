@@ -208,7 +208,7 @@ class EventRunner:
         try:
             self._act(outcome)
         except LaunchError as error:
-            outcome.detail = str(error)
+            outcome.took, outcome.detail = False, str(error)
         finally:
             self._done[number].set()
 

@@ -250,7 +250,7 @@ def restarted_servers(events: Collection[Event], servers: int) -> list[int]:
 
 
 def spans(events: Collection[Event]) -> list[tuple[float, float]]:
-    """Begin and end of each planned disturbance. That of a restart begins with the end of its server."""
+    """Begin and end of each planned disturbance. The span of a restart begins at its kill or stop."""
     ordered = sorted(events, key=lambda event: event.at_secs)
     down: list[Event] = []
     found = []

@@ -60,7 +60,7 @@ def check(flag: str = "--isolate") -> None:
         if flag != "--isolate":
             raise UsageError(f"{flag} makes network namespaces, which needs root: start it with sudo")
         if obstacle := user_namespace.obstacle():
-            raise UsageError(f"{flag} needs iproute2, and root or user namespaces ({obstacle}): start it with sudo")
+            raise UsageError(f"{flag} {obstacle}")
         return
     for tool in ("ip", "tc"):
         if shutil.which(tool) is None:

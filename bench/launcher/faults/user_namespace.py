@@ -28,7 +28,12 @@ def _inside(command: Sequence[str]) -> list[str]:
 
 @cache
 def obstacle() -> str | None:
-    """The system's reason that this user cannot make network namespaces."""
+    """Why this user cannot make network namespaces, with the cure."""
+    refusal = _refusal()
+    return refusal and f"needs iproute2, and root or user namespaces ({refusal}): start it with sudo"
+
+
+def _refusal() -> str | None:
     try:
         done = subprocess.run(_inside(["sh", "-c", TRIAL]), capture_output=True, text=True, check=False)
     except OSError as error:

@@ -101,7 +101,18 @@ impl StoreAccess {
         Ok(all)
     }
 
-    /// The same after the server at `lost` has failed, as soon as the store is ready.
+    /// As `open`, but it outlasts an election among members.
+    pub(crate) async fn open_or_search<P: StoreProtocol>(
+        &self,
+    ) -> Result<Vec<StoreConnection<P>>, Fault> {
+        let tried = self.chosen_host();
+        match self.open().await {
+            Err(_) if self.run().has_members => self.reopen(tried).await,
+            opened => opened,
+        }
+    }
+
+    /// As `open`, after the server at `lost` has failed, as soon as the store is ready.
     pub(crate) async fn reopen<P: StoreProtocol>(
         &self,
         lost: &str,
@@ -199,8 +210,13 @@ impl StoreAccess {
 
     /// See [`Target::await_write`](crate::Target::await_write).
     pub(crate) async fn await_write<P: StoreProtocol>(&self, limit: Duration) -> Result<(), Fault> {
+        if self.run().has_one_connection && !self.run().has_members {
+            // The store may serve only the workload's connection. The audit then shows whether it has recovered.
+            return Ok(());
+        }
         if self.is_direct() {
-            return self.search::<P>(self.chosen_index(), limit).await.map(drop);
+            self.choose(self.search::<P>(self.chosen_index(), limit).await?);
+            return Ok(());
         }
         // A primary that sentinels name is opened only if it takes writes.
         let opened = timeout(limit, self.reopen::<P>("")).await;

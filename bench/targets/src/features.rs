@@ -1,6 +1,6 @@
 //! Finds out whether a store has the features that a run needs, so that a missing feature is not taken for a bug.
 //!
-//! A long key or value is unsupported only after an error reply. Deletes and expiry are optional, so any failure counts for them.
+//! A long key or value is unsupported only after an error reply. Deletes and expiry are unsupported after any failure.
 
 use std::time::Duration;
 

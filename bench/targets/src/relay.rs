@@ -273,9 +273,9 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
             Kind::Request => {
                 let frame = RequestFrame::parse(body)?;
                 let mut cursor = frame.cursor();
-                let redirects = self.keeps_operations();
+                let keeps_operations = self.keeps_operations();
                 let earlier = self.order.len();
-                if redirects && earlier == 0 {
+                if keeps_operations && earlier == 0 {
                     self.progress_at = Instant::now();
                 }
                 while let Some(header) = cursor.next_group(body)? {
@@ -286,7 +286,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                     }
                     while let Some(operation) = cursor.next_operation(body)? {
                         let mut server = 0;
-                        if redirects {
+                        if keeps_operations {
                             server = self.router.server_of(&operation.key());
                             self.order.push_back(server as u16);
                         }
@@ -303,7 +303,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
                     });
                     self.next_group += 1;
                 }
-                if redirects {
+                if keeps_operations {
                     let unanswered = self.order.len();
                     self.sent.keep(body, unanswered - earlier, unanswered);
                 }

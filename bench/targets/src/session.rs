@@ -68,7 +68,7 @@ impl TargetState {
 pub(crate) async fn check<P: StoreProtocol>(
     target: Arc<TargetState>,
 ) -> Result<Vec<String>, Fault> {
-    let mut first = target.access.open::<P>().await?.swap_remove(0);
+    let mut first = target.access.open_or_search::<P>().await?.swap_remove(0);
     let host = first.stream.host.clone();
     let checks = first
         .protocol
@@ -111,7 +111,7 @@ async fn converse<P: StoreProtocol>(
 ) -> Result<Infallible, Fault> {
     let offered = driver.take_hello(client_id).await?;
     let access = &target.access;
-    let stores = access.open::<P>().await?;
+    let stores = access.open_or_search::<P>().await?;
     let single = PartitionMap::fixed(1, 1).expect("one server can own one partition");
     let map = target.access.run().shards.as_ref().unwrap_or(&single);
     driver.say_hello(

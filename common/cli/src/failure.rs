@@ -13,7 +13,7 @@
 //! | `usage`: any other fault of the command line | |
 //! | `overwrite-refused`: the store has values that no benchmark wrote | `finding`, `cure` |
 //! | `contract`: another store breaks a rule that the run needs; the message has several lines | |
-//! | `unsupported`: with `--only-if-supported`, another store lacks a feature that the run needs | |
+//! | `unsupported`: with `--for-check`, another store lacks a feature that the run needs | |
 //! | `failed`: all others | |
 
 use std::io::{self, Write};

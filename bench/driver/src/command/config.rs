@@ -57,9 +57,9 @@ pub(crate) struct Config {
     pub(crate) started_store: Option<BTreeMap<u64, u64>>,
     /// Whether the run is a load of the study `check`, which may use features that the store lacks, and must be short.
     pub(crate) is_for_check: bool,
-    /// Present in a run with events.
+    /// The times of the run's events, if it has any.
     pub(crate) faults: Option<FaultPlan>,
-    /// The records that a reader asks each member for. Empty if the run has no such readers, whatever the store is.
+    /// The records that a reader asks each member for. Empty without events and without histories.
     pub(crate) member_records: Vec<u64>,
     /// Whether these readers may get old values.
     pub(crate) allows_stale_members: bool,

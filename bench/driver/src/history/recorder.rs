@@ -208,7 +208,7 @@ impl Recorder {
         }
     }
 
-    /// Records a write of unknown outcome, which `member` has got.
+    /// Records a write of unknown outcome, which was sent to `member`.
     pub(crate) fn unknown(
         &mut self,
         recorded: HistoryOperation,

@@ -294,8 +294,8 @@ impl WorkerConnections {
     }
 }
 
-/// Starts a relay to the target in this worker, and connects to it. A store with members has one target, so `members` gets the
-/// order of the connections.
+/// Starts a relay to the target in this worker, and connects to it. For a target with members, it appends a handle to `members`
+/// that tells which member this connection uses.
 async fn greet_relay(
     target: &Target,
     options: &ConnectOptions,

@@ -35,6 +35,8 @@ pub(crate) enum Message {
     WrongFlag(ConfigError),
     /// Something went wrong; a sentence.
     Failed(String),
+    /// The store has not returned a written record; a sentence.
+    Unreadable(String),
     /// The last message.
     Finished(Box<WorkerTotals>),
 }

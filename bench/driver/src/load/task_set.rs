@@ -166,7 +166,7 @@ impl TaskSet {
             return self.worker.load_failed(&why);
         }
         let text = format!("Every written record must be read back, but {why}.");
-        self.worker.send(Message::Failed(text));
+        self.worker.send(Message::Unreadable(text));
     }
 
     /// Sends one batch of this size from each task to each server, to see how long the store needs for it.

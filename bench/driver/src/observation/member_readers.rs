@@ -21,7 +21,7 @@ use crate::command::config::Config;
 /// The pause between an answer and the next get.
 const PAUSE: Duration = Duration::from_millis(25);
 /// After this time the reader connects anew. So a member that wakes from a pause soon gets a recent get.
-const ANSWER_TIME: Duration = Duration::from_secs(2);
+const ANSWER_TIME: Duration = Duration::from_millis(1500);
 /// A reader keeps this many answers, which it gets in about half an hour. It then only counts the others.
 const ROWS_MAX: usize = 1 << 16;
 
@@ -129,8 +129,7 @@ impl Reader {
         match spec.value_format().check(key.hash(), value) {
             Ok(Some(stamp)) if self.config.unsettled_loads.allows(record, stamp) => {}
             Ok(Some(stamp)) if stamp.run == self.run as u16 => self.keep(record, Some(stamp), sent),
-            // Without a load, the value may be the user's own.
-            Err(_) if self.config.load && self.damaged.is_none() => {
+            Err(_) if !self.may_hold_foreign_values() && self.damaged.is_none() => {
                 let member = self.member;
                 let bytes = value.len();
                 self.damaged = Some(format!(
@@ -139,6 +138,12 @@ impl Reader {
             }
             _ => {}
         }
+    }
+
+    /// The user's own values remain without a load, and for a while on the replicas of a running store.
+    fn may_hold_foreign_values(&self) -> bool {
+        let config = &self.config;
+        !config.load || (config.allows_stale_members && config.started_store.is_none())
     }
 
     fn take_missing(&mut self, record: u64, sent: Instant) {

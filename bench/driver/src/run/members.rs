@@ -70,6 +70,7 @@ impl Run {
             while !self.is_ending() {
                 tokio::select! {
                     recovered = &mut recovery => {
+                        self.outcome.has_store_failed |= recovered.is_err();
                         self.outcome.failures.extend(recovered.err().map(|fault| {
                             let secs = limit.as_secs();
                             format!("The store must recover from its faults, but {secs} s after the run {fault}; look at its logs.")

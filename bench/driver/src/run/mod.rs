@@ -371,6 +371,7 @@ impl Run {
                 continue;
             }
             if self.last_answer.elapsed() >= drain_time {
+                self.outcome.has_store_failed = true;
                 self.abort(format!(
                     "Requests were unanswered at the end, and no answer came for {} s; look at the servers' logs.",
                     drain_time.as_secs()
@@ -471,11 +472,17 @@ impl Run {
                 self.outcome.failures.push(error.to_string());
                 self.wrong_flag.get_or_insert(error);
             }
-            Message::Failed(_) | Message::ServerLost(..) if self.has_aborted => {}
+            Message::Failed(_) | Message::Unreadable(_) | Message::ServerLost(..)
+                if self.has_aborted => {}
             Message::ServerLost(server, text) => {
+                self.outcome.has_store_failed = true;
                 if self.lost_servers.insert(server) {
                     self.outcome.failures.push(text);
                 }
+            }
+            Message::Unreadable(text) => {
+                self.outcome.has_store_failed = true;
+                self.outcome.failures.push(text);
             }
             // Several workers can report the same failure of one server.
             Message::Failed(text) if self.outcome.failures.contains(&text) => {}
@@ -515,6 +522,7 @@ impl Run {
         self.diagnose_after_run().await;
         self.outcome.store.failed_operations = self.failed_operations();
         let mut outcome = self.outcome;
+        outcome.has_store_failed |= outcome.wrong_order.is_some();
         outcome.failures.extend(outcome.wrong_order.take());
         outcome.start_unix_time = window_start.map_or(0.0, unix_secs) + outcome.clock.secs;
         outcome.samples = sampling.finish().await;

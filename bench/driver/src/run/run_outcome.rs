@@ -36,6 +36,8 @@ pub(crate) struct RunOutcome {
     pub(crate) store: StoreFacts,
     /// Whether all written records, or their sample, were read back.
     pub(crate) has_read_back: bool,
+    /// Whether one of `failures` is certainly the store's: it hangs, has not recovered, or has not returned a record.
+    pub(crate) has_store_failed: bool,
     /// Whether a time limit has ended the reading back.
     pub(crate) has_partial_audit: bool,
     /// Present if this client has read each member.

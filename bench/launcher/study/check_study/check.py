@@ -15,22 +15,21 @@ from __future__ import annotations
 
 import textwrap
 from dataclasses import replace
-from pathlib import Path
 
 from bench.launcher.command_line.arguments import parse
 from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
 from bench.launcher.common.flag_words import flag_value
 from bench.launcher.common.terminal import say
-from bench.launcher.deployments.replicated_store import FIRST_LEADER
 from bench.launcher.faults import user_namespace
 from bench.launcher.other_stores.known_stores import STORES
 from bench.launcher.study.analysis.report import report
-from bench.launcher.study.check_study import findings, loads
-from bench.launcher.study.check_study.findings import BUG, NOT_TRIED, PASSED, Finding
+from bench.launcher.study.check_study import loads, results
 from bench.launcher.study.check_study.loads import Load, Subject
+from bench.launcher.study.check_study.results import BUG, NOT_TRIED, PASSED, Result
 from bench.launcher.study.engine.outcome import COMPLAINTS, Outcome
 from bench.launcher.study.engine.runner import Request
 from bench.launcher.study.engine.series import Series
+from plots.summary import FIRST_LEADER
 from plots.units import many
 
 FLAGS_HELP = """\
@@ -42,12 +41,14 @@ Flags; a flag of a run, like --hosts-file or --server-args, may stand on either 
   --dry-run              prints the planned runs' commands and runs none
   --name NAME            the link to the study's directory [default: check]
   --studies DIR          the directory for studies [default: studies]
-  --no-report            draws no report of the first bug
+  --no-report            draws no report of a bug
   -h, --help             a summary, or this text"""
 # The flags of a run that the study sets itself.
-RESERVED = ("--store", "--target", "--hosts", "--event", "--replicas", "--logs")
+RESERVED = ("--store", "--target", "--hosts", "--event", "--replicas", "--servers", "--logs")
 # The client then ends at once if the store lacks a feature, and limits the stages after the window.
 FOR_CHECK = "--for-check"
+# The words of the store's runner for a server that has stopped answering.
+HANGS = "the store hangs"
 # Sentinels must fail over while a member is away.
 DOWN_AFTER_MILLIS = 1000
 NAME_WIDTH, STATUS_WIDTH = 18, 11
@@ -70,8 +71,16 @@ class Check(Series):
         self._is_local = flag_value(self.flags, "--hosts-file") is None
         self._store_words = _store_words(self.operands[0])
         self._subject = self._find_subject()
-        self._results: list[tuple[Load, Finding]] = []
-        self._first_bug: Path | None = None
+        self._results: list[tuple[Load, Result]] = []
+        self._runs_with_bugs: list[Outcome] = []
+
+    def execute(self) -> int:
+        """Only a bug has the exit code 1."""
+        try:
+            code = super().execute()
+        except (LaunchError, OSError) as error:
+            raise UsageError(str(error)) from None
+        return UsageError.exit_code if code == 1 and not self._runs_with_bugs else code
 
     def _find_subject(self) -> Subject:
         config = parse(self._store_words)
@@ -81,11 +90,12 @@ class Check(Series):
         return Subject(members, config.store.is_durable, protocol=config.store.protocol)
 
     def _request(self, load: Load, round_number: int) -> Request:
-        counts = {"--servers": self._subject.members, "--clients": 1, "--seed": round_number if round_number > 1 else 0}
-        open_counts = [f"{flag}={count}" for flag, count in counts.items() if count and not flag_value(self.flags, flag)]
+        counts = ["--servers", str(self._subject.members)]
+        counts += [] if flag_value(self.flags, "--clients") else ["--clients", "1"]
+        seed = ["--seed", str(round_number)] if round_number > 1 else []
         place = ["--local", *(["--isolate"] if load.cuts_links else [])] if self._is_local else []
         window = ["--secs", str(load.secs)] if load.events and self.options.secs else []
-        words = [*self._store_words, *open_counts, *place, *load.words, *self.flags, *window]
+        words = [*self._store_words, *counts, *place, *load.words, *self.flags, *window, *seed]
         return Request(load.name if round_number == 1 else f"{load.name}-{round_number}", words)
 
     def _rounds(self) -> range:
@@ -96,11 +106,10 @@ class Check(Series):
         return [self._request(load, number) for number in self._rounds() for load in possible]
 
     def check(self, planned: list[Request]) -> None:
-        """Any other load whose flags are refused counts as not tried."""
+        """Checks only the first load's flags. If those of a later load are refused, it counts as not tried."""
         self.runner.check(planned[0])
         if self._is_local and self._subject.minority and (obstacle := user_namespace.obstacle()):
-            reason = f"it needs iproute2, and root or user namespaces ({obstacle}): start it with sudo"
-            self._subject = replace(self._subject, cut_obstacle=reason)
+            self._subject = replace(self._subject, cut_obstacle=f"it {obstacle}")
 
     def measure(self) -> None:
         end: str | None = None
@@ -109,30 +118,33 @@ class Check(Series):
             for place in range(len(loads.loads(self._subject))):
                 load = loads.loads(self._subject)[place]
                 obstacle = load.obstacle or end
-                finding = Finding(NOT_TRIED, obstacle) if obstacle else self._try(load, round_number)
-                self._results.append((load, finding))
-                say(_lines(load, finding))
-                is_bug = finding.status == BUG
-                if finding.ends_check or (is_bug and self.options.on_failure == "stop"):
+                result = Result(NOT_TRIED, obstacle) if obstacle else self._try(load, round_number)
+                self._results.append((load, result))
+                say(_lines(load, result))
+                is_bug = result.status == BUG
+                if result.ends_check or (is_bug and self.options.on_failure == "stop"):
                     end = f"the check has ended at {load.name}"
             if end:
                 return
 
-    def _try(self, load: Load, round_number: int) -> Finding:
+    def _try(self, load: Load, round_number: int) -> Result:
         request = self._request(load, round_number)
         outcome = self.runner.run(self.folder.path, replace(request, words=[*request.words, FOR_CHECK]))
         if lost := outcome.failure(SshFailed.kind):
             raise SshFailed(lost.get("message") or lost["reason"])
         self._learn_roles(outcome)
         complaints = (self.folder.path / request.name / COMPLAINTS).read_text(encoding="utf-8").strip()
-        finding = findings.judge(outcome, complaints, self._subject.members > 1)
-        if load is loads.CONTRACT and not outcome.summary:
-            finding = replace(finding, ends_check=True)
-        if finding.status != BUG:
-            return finding
-        if outcome.summary:
-            self._first_bug = self._first_bug or outcome.files
-        return replace(finding, text=f"{finding.text}\nfiles: {outcome.files}\nrepeat: {request.command}")
+        result = results.judge(outcome, complaints, self._subject.members > 1)
+        has_hung = outcome.has_failed_server and HANGS in complaints
+        if has_hung or (load is loads.CONTRACT and not outcome.summary):
+            result = replace(result, ends_check=True)
+        if result.status == PASSED and load.remark:
+            return replace(result, text=f"{result.text}; {load.remark}")
+        if result.status != BUG:
+            return result
+        self._runs_with_bugs.append(outcome)
+        command = self.command(request) if "--bin-dir" in self.values else request.command
+        return replace(result, text=f"{result.text}\nfiles: {outcome.files}\nrepeat: {command}")
 
     def _learn_roles(self, outcome: Outcome) -> None:
         if outcome.summary and FIRST_LEADER in outcome.summary.get("store", {}):
@@ -140,11 +152,12 @@ class Check(Series):
 
     def sum_up(self) -> int:
         def named(status: str) -> list[str]:
-            return list(dict.fromkeys(load.name for load, finding in self._results if finding.status == status))
+            return list(dict.fromkeys(load.name for load, result in self._results if result.status == status))
 
         bugs, passed, untried = named(BUG), named(PASSED), named(NOT_TRIED)
-        if self._first_bug and not self.options.no_report:
-            report(self._first_bug)
+        drawable = [run for run in self._runs_with_bugs if run.summary]
+        if drawable and not self.options.no_report:
+            report(max(drawable, key=lambda run: "violation" in (run.summary or {})).files)
         say("")
         if untried:
             say(f"Not tried: {', '.join(untried)}.")
@@ -173,6 +186,6 @@ def _store_words(name: str) -> list[str]:
     return ["--replicas", str(known.members), "--data-dir", "data", *partitions] if known.members > 1 else []
 
 
-def _lines(load: Load, finding: Finding) -> str:
-    indented = textwrap.indent(finding.text, " " * (NAME_WIDTH + STATUS_WIDTH)).lstrip()
-    return f"{load.name:<{NAME_WIDTH}}{finding.status:<{STATUS_WIDTH}}{indented}"
+def _lines(load: Load, result: Result) -> str:
+    indented = textwrap.indent(result.text, " " * (NAME_WIDTH + STATUS_WIDTH)).lstrip()
+    return f"{load.name:<{NAME_WIDTH}}{result.status:<{STATUS_WIDTH}}{indented}"

@@ -45,6 +45,7 @@ class Load:
     secs: int
     events: tuple[str, ...] = ()
     obstacle: str | None = None  # why it cannot be tried
+    remark: str = ""  # limits the meaning of a pass
 
     @property
     def words(self) -> list[str]:
@@ -107,10 +108,11 @@ def _turns(subject: Subject) -> list[list[str]]:
     return [[str((first + place) % subject.members) for place in range(size)] for first in firsts]
 
 
-def _in_turn(turns: list[list[str]], lasting_secs: int) -> tuple[tuple[str, ...], int]:
+def _in_turn(turns: list[list[str]], lasting_secs: int, delay_secs: int = 0) -> tuple[tuple[str, ...], int]:
     """The events with their times, and the length of their window."""
     period = lasting_secs + GAP_SECS
-    events = [f"{QUIET_SECS + number * period}s {what}" for number, turn in enumerate(turns) for what in turn]
+    first = QUIET_SECS + delay_secs
+    events = [f"{first + number * period}s {what}" for number, turn in enumerate(turns) for what in turn]
     return tuple(events), QUIET_SECS + len(turns) * period
 
 
@@ -118,9 +120,10 @@ def _kill_minority(subject: Subject, turns: list[list[str]]) -> Load:
     """A member that has lost its state must stay down: it might vote twice, or against a write that it has confirmed."""
     if not subject.is_durable:
         events, secs = _in_turn([[f"kill {target}" for target in turns[0]]], PAUSE_SECS)
-        return Load("kill", UNDER_FAULTS, secs, events)
+        remark = "" if subject.tells_roles else "the members tell no roles, so the leader may have been spared"
+        return Load("kill", UNDER_FAULTS, secs, events, remark=remark)
     kills, secs = _in_turn([[f"kill {target}" for target in turn] for turn in turns], PAUSE_SECS)
-    restarts = [f"{int(kill.partition('s ')[0]) + PAUSE_SECS}s restart" for kill in kills]
+    restarts, _ = _in_turn([["restart"] * len(turn) for turn in turns], PAUSE_SECS, delay_secs=PAUSE_SECS)
     return Load("kill", UNDER_FAULTS, secs, (*kills, *restarts))
 
 

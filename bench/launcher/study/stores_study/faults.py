@@ -7,7 +7,7 @@ from bench.launcher.faults import events
 from bench.launcher.faults.events import Event
 from bench.launcher.other_stores.store_description import MEMBERS_MAX
 
-# Of a known store.
+# The members of each known replicated store.
 MEMBERS = 3
 # The events of a run must end before its window does.
 MARGIN_SECS = 0.001

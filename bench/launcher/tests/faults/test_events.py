@@ -196,8 +196,8 @@ def test_the_table_has_a_row_an_event() -> None:
     rest = Outcome(parse("2s restart"), detail="the run ended first")
     assert table([done, rest]).splitlines() == [
         ",".join(COLUMNS),
-        "1s kill leader,kill,leader,2,1.0,1.01,1.02,True,exit code 137,,,,,,,,,",
-        "2s restart,restart,,,2.0,,,False,the run ended first,,,,,,,,,",
+        "1s kill leader,kill,leader,2,1.0,1.01,1.02,True,exit code 137,,,,,,,,,,,",
+        "2s restart,restart,,,2.0,,,False,the run ended first,,,,,,,,,,,",
     ]
 
 

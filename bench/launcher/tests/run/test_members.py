@@ -54,7 +54,7 @@ def test_each_member_gets_all_addresses_also_at_a_restart() -> None:
     assert not {"--store-members", "--fault-secs", "--member"} & {*older.clients[0].command, *older.servers[0].command}
 
 
-def test_only_stores_with_a_primary_allow_stale_reads() -> None:
+def test_of_the_known_stores_only_those_with_redis_replicas_allow_stale_reads() -> None:
     strict = [name for name, store in KNOWN.items() if store.replication and not store.allows_stale_reads]
     assert strict == ["batchkv-resp-replicated", "etcd-replicated"]
     config = Config(store=described(**{"stale-reads": True}), takes_faults=True)
@@ -120,8 +120,13 @@ def test_a_silent_member_has_no_role(members: StartMembers) -> None:
     assert found.with_roles(["leader", "follower"], [0, 1, 2]) == {"leader": 1, "follower": 2}
 
 
-def test_a_store_without_roles_is_not_awaited(members: StartMembers, tmp_path: Path) -> None:
+def test_the_wait_for_a_leader_ends_when_a_store_without_roles_takes_a_write(members: StartMembers, tmp_path: Path) -> None:
     found = members((UNKNOWN, REFUSAL), (UNKNOWN, OK))
     assert found.await_leader(Supervisor(tmp_path), float("inf")) is None
     with pytest.raises(LaunchError, match="no member answers as leader"):
         found.find("leader", [0, 1])
+
+
+def test_members_that_all_claim_to_lead_have_no_follower(members: StartMembers) -> None:
+    assert not members((LEADS, OK), (LEADS, OK)).has_follower()
+    assert members((LEADS, OK), (FOLLOWS, OK)).has_follower()

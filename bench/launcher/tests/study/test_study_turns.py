@@ -18,7 +18,7 @@ from bench.launcher.study.compare_study import compare
 from bench.launcher.study.compare_study.comparison import NOT_SIGNIFICANT, ORDER, Comparison, compared
 from bench.launcher.study.knee_study import closed_loop, knee
 from bench.launcher.study.knee_study.knee_search import RUNS_MAX, Point, Search
-from bench.launcher.study.stores_study.faults import parse_event
+from bench.launcher.study.stores_study.faults import check_members, parse_event
 from plots import comparison as comparison_page
 from plots import turns
 
@@ -141,9 +141,11 @@ def test_events_of_a_store_have_a_member() -> None:
     assert [(event.at_secs, event.action, event.target, event.secs) for event in events] == [
         (3, "kill", "leader", None), (5, "pause", "2", 1),
     ]  # fmt: skip
-    for text in ("3s drain 1", "3s kill directory", "3s kill 7"):
-        with pytest.raises(UsageError, match="kill, stop, pause"):
+    for text in ("3s drain 1", "3s kill directory"):
+        with pytest.raises(UsageError, match="use kill, stop, restart, pause"):
             parse_event(text)
+    with pytest.raises(UsageError, match="the members 0 to 2"):
+        check_members(parse_event("3s kill 7"), 3)
 
 
 def test_two_noisy_rounds_ask_for_more_instead_of_an_absurd_figure() -> None:

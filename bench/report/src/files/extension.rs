@@ -33,6 +33,9 @@ pub struct SummaryExtension {
     /// Whether another store has closed a connection with unanswered operations, or the client has left a silent member.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_hang_ups: bool,
+    /// Whether the store has certainly caused the finding `failed`. An open refusal, a slow store and the client do not count.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_store_failed: bool,
     /// Whether the study `check` has ended the audit at its time limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_partial_audit: bool,

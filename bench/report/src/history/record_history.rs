@@ -20,7 +20,7 @@ pub(super) struct RecordedEvent<'a> {
     pub(super) member: Option<u16>,
 }
 
-/// Sorts the rows of all clients by their records.
+/// Groups the rows of all clients by their records.
 #[derive(Debug, Default)]
 pub(super) struct RecordHistories<'a>(BTreeMap<u64, Vec<RecordedEvent<'a>>>);
 

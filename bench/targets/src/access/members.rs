@@ -20,6 +20,9 @@ use crate::store::{Fault, StoreProtocol};
 const PROBE_KEY: &[u8] = b"batchkv-member";
 /// At the start the address names the leader first. That member gets this long, so that no follower forwards the workload.
 const HEAD_START: Duration = Duration::from_secs(1);
+/// A member that has not answered gets the next write after this time, or after a quarter of the search's time if that is longer.
+/// So the writes of a long election cannot overload a slow store.
+const OVERLAP_TIME_MIN: Duration = Duration::from_millis(300);
 
 /// The server of the address that new connections try first.
 #[derive(Debug, Default)]
@@ -68,16 +71,18 @@ impl StoreAccess {
         if self.chosen_host() != lost {
             return Ok(());
         }
-        let old = self.chosen_index();
-        let mut new = (old + 1) % self.endpoint.hosts.len();
+        let mut new = (self.chosen_index() + 1) % self.endpoint.hosts.len();
         if self.run().has_members {
             new = self.search::<P>(new, deadline - Instant::now()).await?;
         }
-        self.choice.index.store(new, Ordering::Relaxed);
-        if new != old {
+        self.choose(new);
+        Ok(())
+    }
+
+    pub(super) fn choose(&self, index: usize) {
+        if self.choice.index.swap(index, Ordering::Relaxed) != index {
             self.choice.has_changed.store(true, Ordering::Relaxed);
         }
-        Ok(())
     }
 
     /// The index of the first server that acknowledges a write. The attempts overlap, because some servers may hang.
@@ -88,17 +93,22 @@ impl StoreAccess {
     ) -> Result<usize, Fault> {
         let hosts = &self.endpoint.hosts;
         let mut faults: Vec<Option<Fault>> = vec![None; hosts.len()];
-        let mut attempts = Vec::new();
+        let mut attempts: Vec<(usize, Instant, _)> = Vec::new();
         let mut turns = first..;
+        let began = Instant::now();
         let mut ticks = interval(REOPEN_PAUSE);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let found = poll_fn(|context| {
             while ticks.poll_tick(context).is_ready() {
                 let index = turns.next().unwrap_or(first) % hosts.len();
-                attempts.push((index, Box::pin(self.try_write::<P>(index))));
+                let overlap_time = OVERLAP_TIME_MIN.max(began.elapsed() / 4);
+                let mut open = attempts.iter().filter(|(member, _, _)| *member == index);
+                if open.all(|(_, sent, _)| Instant::now() >= *sent + overlap_time) {
+                    attempts.push((index, Instant::now(), Box::pin(self.try_write::<P>(index))));
+                }
             }
             let mut found = None;
-            attempts.retain_mut(|(index, attempt)| {
+            attempts.retain_mut(|(index, _, attempt)| {
                 let Poll::Ready(written) = attempt.as_mut().poll(context) else {
                     return true;
                 };

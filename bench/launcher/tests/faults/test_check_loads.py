@@ -8,9 +8,9 @@ import pytest
 
 from bench.launcher.command_line.arguments import parse
 from bench.launcher.faults import events
-from bench.launcher.study.check_study import findings, loads
-from bench.launcher.study.check_study.findings import BUG, NOT_TRIED, PASSED
+from bench.launcher.study.check_study import loads, results
 from bench.launcher.study.check_study.loads import Subject
+from bench.launcher.study.check_study.results import BUG, NOT_TRIED, PASSED
 from bench.launcher.study.engine.outcome import Outcome
 
 SOUND = {"verified": 9, "audit": {"acknowledged": 5}, "errors": 0, "unknown_ops": 0, "findings": []}
@@ -35,6 +35,10 @@ def test_only_a_minority_is_disturbed_and_only_a_durable_store_restarted(members
             assert {target for event in planned for target in event.targets} == set(map(str, range(members)))
 
 
+def restart(secs: float, took: bool = True) -> dict:
+    return {"event": "2s restart", "action": "restart", "server": 0, "begin_secs": 2, "end_secs": 2 + secs, "took": took, "detail": ""}
+
+
 def found(*rules: str) -> list[dict[str, str]]:
     return [{"rule": rule, "reason": rule} for rule in rules]
 
@@ -46,25 +50,33 @@ def found(*rules: str) -> list[dict[str, str]]:
         ({"findings": found("stalled", "wrong-mix", "counts-do-not-fit")}, False, PASSED),
         ({"findings": found("unknown", "lost-writes")}, False, BUG),
         ({"findings": found("stale-members")}, True, BUG),
-        ({"findings": found("failed")}, True, BUG),
+        ({"findings": found("failed"), "has_store_failed": True}, True, BUG),
+        ({"findings": found("failed")}, True, NOT_TRIED),
+        ({"findings": found("failed"), "has_store_failed": True, "events": [restart(30)]}, False, NOT_TRIED),
+        ({"events": [restart(3, took=False), restart(4)]}, False, PASSED),
+        ({"findings": [{"rule": "unknown", "reason": 'it answers "ERR full"'}], "has_hang_ups": True}, False, NOT_TRIED),
         ({"findings": found("unknown"), "failed_share": 0.01}, False, NOT_TRIED),
         ({"findings": found("unknown"), "has_hang_ups": True}, False, BUG),
         ({"findings": found("unknown"), "has_hang_ups": True, "failed_share": 0.01}, True, PASSED),
         ({"findings": found("refused"), "failed_share": 0.5}, True, NOT_TRIED),
         ({"findings": found("nothing-measured")}, False, NOT_TRIED),
         ({"has_partial_audit": True}, True, NOT_TRIED),
-        ({"events": [{"event": "2s kill leader", "took": False, "detail": ""}]}, True, NOT_TRIED),
+        ({"events": [restart(1, took=False)]}, True, NOT_TRIED),
     ],
 )
 def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> None:
-    assert findings.judge(Outcome(1, Path(), [], SOUND | changes), "", has_members).status == status
+    assert results.judge(Outcome(1, Path(), [], SOUND | changes), "", has_members).status == status
 
 
 @pytest.mark.parametrize(
     ("kind", "role", "reason", "complaints", "status"),
     [
         ("unsupported", "client", "", "", NOT_TRIED),
-        ("contract", "client", "", "", BUG),
+        ("contract", "client", "", "  came   -ERR protocol error\nrun with: --target-options serial", BUG),
+        ("contract", "client", "", "  came   $1\nrun with: --target-options text", BUG),
+        ("contract", "client", "", "  came   -ERR no UTF-8\nrun with: --target-options text", NOT_TRIED),
+        ("timeout", "server", "was not ready within 60 s", "", NOT_TRIED),
+        ("failed", "server", "ended with exit code 1 before the cluster was complete", "", NOT_TRIED),
         ("failed", "server", "failed", "the store ended with exit code 3", BUG),
         ("failed", "server", "failed", "OSError: [Errno 98] Address already in use", NOT_TRIED),
         ("failed", "server", "did not start", "No module named raft", NOT_TRIED),
@@ -72,5 +84,5 @@ def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> 
     ],
 )
 def test_a_run_without_a_summary(kind: str, role: str, reason: str, complaints: str, status: str) -> None:
-    failure = {"kind": kind, "role": role, "node": "node0", "reason": reason, "message": "text"}
-    assert findings.judge(Outcome(1, Path(), [failure], None), complaints, has_members=False).status == status
+    failure = {"kind": kind, "role": role, "node": "node0", "reason": reason, "message": complaints}
+    assert results.judge(Outcome(1, Path(), [failure], None), complaints, has_members=False).status == status

@@ -1,0 +1,145 @@
+"""Pure: the outcome of a load -> a pass, a bug, or the reason that the load proves nothing.
+
+A false accusation is worse than a missed bug. So a failure whose cause is in doubt counts as not tried.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from bench.launcher.common.errors import UsageError
+from bench.launcher.study.engine.outcome import Outcome
+from bench.launcher.supervision.supervisor import CONTRACT
+from plots import violation_text
+from plots.summary import WRONG_ANSWERS, Summary
+
+PASSED, BUG, NOT_TRIED = "passed", "BUG", "not tried"
+# The share of its operations that a replicated store may fail outside faults, as in an election on a busy machine.
+FAILED_SHARE_MAX = 0.05
+# After a longer restart, the client may have given up before the store could answer.
+RESTART_SECS_MAX = 10
+# The client and the store's runner use these words for a broken rule, and for an error reply.
+BROKEN_RULE, ERROR_REPLY = "The store must ", "it answers "
+# The kernel holds a killed server's port for a minute, unless the server sets SO_REUSEADDR.
+PORT_TAKEN = "address already in use"
+# In the text of a broken contract: the store's reply, and the cures for values that it does not take.
+_CAME = re.compile(r"^  came +(.*)", re.MULTILINE)
+_CURE_FOR_VALUES = re.compile(r"run with:( --target-options text| --value-bytes \d+)+$")
+
+
+@dataclass(frozen=True)
+class Result:
+    status: str
+    text: str
+    # Whether each further load would fail in the same way, or wait as long.
+    ends_check: bool = False
+
+
+def judge(outcome: Outcome, complaints: str, has_members: bool) -> Result:
+    """`complaints` are the launcher's error messages."""
+    summary = outcome.summary or {}
+    if unsupported := outcome.failure("unsupported"):
+        return Result(NOT_TRIED, unsupported["message"])
+    if breach := outcome.failure(CONTRACT):
+        return Result(NOT_TRIED if _is_refusal(breach["message"], has_members) else BUG, breach["message"])
+    if wrong := _wrong_answer(summary):
+        return Result(BUG, wrong)
+    if outcome.has_failed_server:
+        return Result(BUG if _has_server_bug(outcome, complaints) else NOT_TRIED, _with_advice(complaints))
+    if not summary or outcome.exit_code in (None, UsageError.exit_code):
+        return Result(NOT_TRIED, outcome.reason)
+    events = summary.get("events", ())
+    if missed := _missed_event(events):
+        return Result(NOT_TRIED, missed)
+    if failure := _reason(summary, "failed"):
+        if slow := _slow_restart(events):
+            return Result(NOT_TRIED, slow)
+        if not summary.get("has_store_failed"):
+            return Result(NOT_TRIED, failure)
+        return Result(BUG, failure, ends_check=not events)
+    return _of_whole_run(summary, has_members)
+
+
+def _is_refusal(breach: str, has_members: bool) -> bool:
+    """Whether a broken contract is only error replies: to values that the store does not take, or in an election."""
+    replies = _CAME.findall(breach)
+    are_errors = bool(replies) and all(reply.startswith(("-", "SERVER_ERROR", "CLIENT_ERROR")) for reply in replies)
+    return are_errors and (has_members or bool(_CURE_FOR_VALUES.search(breach.strip())))
+
+
+def _reason(summary: Summary, *rules: str) -> str | None:
+    """The sentence of the first finding of these rules."""
+    return next((it["reason"] for it in summary.get("findings", ()) if it["rule"] in rules), None)
+
+
+def _wrong_answer(summary: Summary) -> str | None:
+    violation = summary.get("violation")
+    if violation and (reason := _reason(summary, violation["rule"])):
+        # The reasons of the other rules list the same operations again.
+        if violation["rule"] != "stale-members":
+            reason = f"{reason.partition(', but ')[0]}, but not so for key {violation['key']!r}:"
+        return "\n".join([reason, *violation_text.lines(summary)])
+    return _reason(summary, *WRONG_ANSWERS)
+
+
+def _has_server_bug(outcome: Outcome, complaints: str) -> bool:
+    """Whether a server has crashed or hung after its start, or has broken a rule at its start."""
+    if PORT_TAKEN in complaints.lower():
+        return False
+    of_servers = [it for it in outcome.failures if it["role"] == "server" and it["kind"] != "timeout"]
+    after_start = [it for it in of_servers if it["reason"] != "did not start" and " before " not in it["reason"]]
+    return bool(after_start) or BROKEN_RULE in complaints
+
+
+def _with_advice(complaints: str) -> str:
+    advice = "A restarted server finds its port taken, unless it sets SO_REUSEADDR."
+    return f"{complaints}\n{advice}" if PORT_TAKEN in complaints.lower() else complaints
+
+
+def _missed_event(events: Sequence[dict[str, Any]]) -> str | None:
+    """A restart that the next kill has cut short does not count, if a later one has succeeded."""
+    for place, event in enumerate(events):
+        later = [(it["action"], it["server"]) for it in events[place + 1 :] if it["took"]]
+        is_made_up_for = event["action"] == "restart" and ("restart", event["server"]) in later
+        if not event["took"] and not is_made_up_for:
+            return f"the event {event['event']!r} did not take effect: {event['detail']}"
+    return None
+
+
+def _slow_restart(events: Sequence[dict[str, Any]]) -> str | None:
+    restarts = [event for event in events if event["action"] == "restart" and event["took"]]
+    secs = max((event["end_secs"] - event["begin_secs"] for event in restarts), default=0)
+    return f"a restart took {secs:.0f} s, which is too long for this load" if secs > RESTART_SECS_MAX else None
+
+
+def _of_whole_run(summary: Summary, has_members: bool) -> Result:
+    """The run has reached its end without a wrong answer."""
+    events = summary.get("events", ())
+    if summary.get("has_partial_audit"):
+        return Result(NOT_TRIED, "no answer was wrong, but the store became too slow for the audit")
+    if failures := _reason(summary, "refused", "unknown"):
+        has_only_hung_up = summary.get("has_hang_ups") and ERROR_REPLY not in failures and not summary["errors"]
+        if has_only_hung_up and not has_members and not events:
+            return Result(BUG, failures)
+        if not has_members or summary.get("failed_share", 0) > FAILED_SHARE_MAX:
+            return Result(NOT_TRIED, failures)
+    if nothing := _reason(summary, "nothing-measured"):
+        return Result(NOT_TRIED, nothing)
+    said = [f"{summary['verified']:,} values checked, {summary['audit']['acknowledged']:,} writes audited"]
+    if failed := summary["errors"] + summary["unknown_ops"]:
+        said.append(f"refused or of unknown outcome: {failed:,}")
+    return Result(PASSED, "; ".join([*said, *_outages(events)]))
+
+
+def _outages(events: Sequence[dict[str, Any]]) -> list[str]:
+    measured = [event for event in events if event.get("outage_secs") is not None]
+    if not measured:
+        return []
+    said = [f"longest outage {max(event['outage_secs'] for event in measured):.1f} s"]
+    lasting = [event for event in measured if event["action"] in ("pause", "cut")]
+    if any(event["outage_secs"] >= event["end_secs"] - event["begin_secs"] for event in lasting):
+        said.append("no new leader served during a fault, so a deposed one may be untested")
+    return said
