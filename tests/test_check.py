@@ -16,7 +16,7 @@ from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher,
 from user_shell import UserShell
 
 from bench.launcher.faults import user_namespace
-from bench.launcher.study.check_study.results import BUG, NOT_TRIED
+from bench.launcher.study.check_study.results import BUG, NOT_TRIED, PASSED
 
 MISSING = [name for name in ("redis-server", "etcd") if not shutil.which(name)]
 pytestmark = [
@@ -88,6 +88,16 @@ def test_a_correct_store_passes(store: str, untried: str | None, shell: UserShel
     said = shell.study("check", named)
     assert (f"Not tried: {untried}." in said) if untried else ("Not tried" not in said), said
     assert "That is no proof" in said
+
+
+@pytest.mark.deployments
+@pytest.mark.parametrize(("flags", "status"), [("--data-dir {dir}", PASSED), ("", BUG)])
+def test_described_members_must_keep_their_writes_when_all_are_killed(flags: str, status: str, tmp_path: Path) -> None:
+    cluster = "--listen {peer_host} --resp-listen {host} --cluster --bootstrap --replicas 3 --join {peers}"
+    command = f"{PROGRAMS}/batchkv-server {cluster} {flags}"
+    (tmp_path / "mine.toml").write_text(f'protocol = "redis"\ncommand = "{command}"\nmembers = 3\ndurable = true\n')
+    result = try_load("kill-all-idle", ["--store", str(tmp_path / "mine.toml")], 3, tmp_path / "logs", PROGRAMS)
+    assert result.status == status, result.text
 
 
 @pytest.mark.deployments
