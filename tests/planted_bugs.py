@@ -39,7 +39,7 @@ def description(directory: Path, is_replicated: bool, variant: str | None = None
 
 
 def try_load(name: str, store_words: list[str], members: int, logs: Path, programs: Path) -> results.Result:
-    subject = loads.Subject(members, is_durable=True, tells_roles=True)
+    subject = loads.Subject(members, is_durable=True, tells_roles=True, has_deletes=True)
     load = next(load for load in loads.loads(subject) if load.name == name)
     place = ["--local", "--bin-dir", str(programs), *["--isolate"] * load.cuts_links]
     execution = Execution(installation.LAUNCHER, [*store_words, *place, *load.words, FOR_CHECK], logs, programs)

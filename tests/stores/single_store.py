@@ -30,6 +30,7 @@ BUGS = {
     "buffers-log": "kill-all-idle",
     "replay-skips-last": "kill-all-idle",
     "replay-keeps-first": "kill-all-busy",
+    "replay-skips-deletes": "kill-all-busy",
 }
 # In these variants the store is correct, too. Each has the loads that it cannot take.
 STYLES = {"refuses-long-keys": ["long-keys"], "only-get-and-set": ["deletes", "expiry"], "refuses-when-full": ["growth"]}
@@ -59,6 +60,8 @@ class Store:
                 self.log.truncate(whole_bytes)
         if self.variant == "replay-skips-last":
             entries = entries[:-1]
+        elif self.variant == "replay-skips-deletes":
+            entries = [(key, record) for key, record in entries if record]
         self.records = dict(reversed(entries) if self.variant == "replay-keeps-first" else entries)
 
     def write(self, key: bytes, record: Record | None) -> None:

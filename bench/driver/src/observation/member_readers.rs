@@ -11,7 +11,7 @@ use batchkv_report::history::history_row::{HistoryRow, PlacedRow, RowOperation, 
 use batchkv_report::history::member_reads::{MemberFigures, MemberReads};
 use batchkv_workload::{Kind, Stamp};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
 use super::member_link::{MemberAnswer, MemberLink};
@@ -20,8 +20,10 @@ use crate::command::config::Config;
 
 /// The pause between an answer and the next get.
 const PAUSE: Duration = Duration::from_millis(25);
-/// After this time the reader connects anew. So a member that wakes from a pause soon gets a recent get.
-const ANSWER_TIME: Duration = Duration::from_millis(1500);
+/// After this time the reader goes on with a new connection. So a member that wakes from a pause has a recent get.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// The old connection waits this much longer, because a member may fall back on its own copy after a timeout.
+const LATE_ANSWER_TIME: Duration = Duration::from_secs(10);
 /// A reader keeps this many answers, which it gets in about half an hour. It then only counts the others.
 const ROWS_MAX: usize = 1 << 16;
 
@@ -90,6 +92,13 @@ struct Reader {
     damaged: Option<String>,
 }
 
+struct AnsweredGet {
+    link: MemberLink,
+    record: u64,
+    sent: Instant,
+    answer: MemberAnswer,
+}
+
 impl Reader {
     /// Never ends.
     async fn read(&mut self) {
@@ -102,24 +111,51 @@ impl Reader {
             ..ConnectOptions::default()
         };
         let mut link = None;
+        let mut late_gets = JoinSet::new();
         for &record in config.member_records.iter().cycle() {
             sleep(PAUSE).await;
+            while let Some(ended) = late_gets.try_join_next() {
+                if let Ok(Some(get)) = ended.expect("a get does not panic") {
+                    self.take(get);
+                }
+            }
             if link.is_none() {
                 let opening =
                     MemberLink::open(&self.figures.address, config.targets.first(), &options);
                 link = timeout(ANSWER_TIME, opening).await.unwrap_or(None);
             }
-            let Some(connected) = &mut link else { continue };
-            let key = config.spec.keys().key(record);
+            let Some(mut connected) = link.take() else {
+                continue;
+            };
+            let key = config.spec.keys().key(record).as_bytes().to_vec();
             self.figures.sent += 1;
-            let sent = Instant::now();
-            match timeout(ANSWER_TIME, connected.get(key.as_bytes())).await {
-                Ok(Some(MemberAnswer::Value(value))) => self.take_value(record, &value, sent),
-                Ok(Some(MemberAnswer::Missing)) => self.take_missing(record, sent),
-                Ok(Some(MemberAnswer::Refused)) => {}
-                Ok(None) | Err(_) => link = None,
+            let mut get = Box::pin(async move {
+                let sent = Instant::now();
+                let answer = connected.get(&key).await?;
+                Some(AnsweredGet {
+                    link: connected,
+                    record,
+                    sent,
+                    answer,
+                })
+            });
+            match timeout(ANSWER_TIME, &mut get).await {
+                Ok(answered) => link = answered.map(|get| self.take(get)),
+                Err(_) => {
+                    late_gets.spawn(timeout(LATE_ANSWER_TIME, get));
+                }
             }
         }
+    }
+
+    /// The answer counts as having come now, which can only excuse it. Returns the get's connection.
+    fn take(&mut self, get: AnsweredGet) -> MemberLink {
+        match get.answer {
+            MemberAnswer::Value(value) => self.take_value(get.record, &value, get.sent),
+            MemberAnswer::Missing => self.take_missing(get.record, get.sent),
+            MemberAnswer::Refused => {}
+        }
+        get.link
     }
 
     fn take_value(&mut self, record: u64, value: &[u8], sent: Instant) {

@@ -71,3 +71,11 @@ fn a_deposed_leader_that_reads_its_copy_is_caught_unless_stale_reads_are_allowed
     assert!(members[0]["stale"].as_u64().unwrap() > 0, "{text}");
     assert_eq!(members[2]["stale"], 0, "{text}");
 }
+
+#[test]
+#[ignore = "full tier"]
+fn a_stale_answer_counts_even_if_it_comes_late() {
+    let flags = format!("--secs 8 --warmup-secs 0 --rate 2000 {PLANNED}");
+    let (_, summary, text) = measure(Deposed::ReadsItsCopyLate, &flags);
+    assert_eq!(reasons(&summary, "stale-members").len(), 1, "{text}");
+}

@@ -19,7 +19,7 @@ from dataclasses import replace
 from bench.launcher.command_line.arguments import parse
 from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
 from bench.launcher.common.flag_words import flag_value
-from bench.launcher.common.terminal import say
+from bench.launcher.common.terminal import note, say
 from bench.launcher.faults import user_namespace
 from bench.launcher.other_stores.known_stores import STORES
 from bench.launcher.study.analysis.report import report
@@ -47,8 +47,8 @@ Flags; a flag of a run, like --hosts-file or --server-args, may stand on either 
 RESERVED = ("--store", "--target", "--hosts", "--event", "--replicas", "--servers", "--logs")
 # The client then ends at once if the store lacks a feature, and limits the stages after the window.
 FOR_CHECK = "--for-check"
-# The words of the store's runner for a server that has stopped answering.
-HANGS = "the store hangs"
+# The words of the store's runner for a server that has stopped answering, and for one that listens on all addresses.
+HANGS, LISTENS_WIDELY = "the store hangs", "public addresses"
 # Sentinels must fail over while a member is away.
 DOWN_AFTER_MILLIS = 1000
 NAME_WIDTH, STATUS_WIDTH = 18, 11
@@ -73,6 +73,7 @@ class Check(Series):
         self._subject = self._find_subject()
         self._results: list[tuple[Load, Result]] = []
         self._runs_with_bugs: list[Outcome] = []
+        self._has_warned = False
 
     def execute(self) -> int:
         """Only a bug has the exit code 1."""
@@ -114,7 +115,7 @@ class Check(Series):
     def measure(self) -> None:
         end: str | None = None
         for round_number in self._rounds():
-            # The first run shows whether the later ones can name roles.
+            # Earlier runs show whether later ones can name roles, and can delete.
             for place in range(len(loads.loads(self._subject))):
                 load = loads.loads(self._subject)[place]
                 obstacle = load.obstacle or end
@@ -135,6 +136,9 @@ class Check(Series):
         self._learn_roles(outcome)
         complaints = (self.folder.path / request.name / COMPLAINTS).read_text(encoding="utf-8").strip()
         result = results.judge(outcome, complaints, self._subject.members > 1)
+        self._warn_of_addresses(complaints)
+        if load is loads.DELETES and result.status == PASSED:
+            self._subject = replace(self._subject, has_deletes=True)
         has_hung = outcome.has_failed_server and HANGS in complaints
         if has_hung or (load is loads.CONTRACT and not outcome.summary):
             result = replace(result, ends_check=True)
@@ -145,6 +149,12 @@ class Check(Series):
         self._runs_with_bugs.append(outcome)
         command = self.command(request) if "--bin-dir" in self.values else request.command
         return replace(result, text=f"{result.text}\nfiles: {outcome.files}\nrepeat: {command}")
+
+    def _warn_of_addresses(self, complaints: str) -> None:
+        warning = next((line for line in complaints.splitlines() if LISTENS_WIDELY in line), None)
+        if warning and not self._has_warned:
+            self._has_warned = True
+            note(warning)
 
     def _learn_roles(self, outcome: Outcome) -> None:
         if outcome.summary and FIRST_LEADER in outcome.summary.get("store", {}):

@@ -32,6 +32,7 @@ class Subject:
     tells_roles: bool = False
     cut_obstacle: str | None = None  # why its links cannot be cut
     protocol: str = ""  # of another store
+    has_deletes: bool = False
 
     @property
     def minority(self) -> int:
@@ -58,6 +59,7 @@ class Load:
 
 
 CONTRACT = Load("contract", "--workload A --records 64 --tasks 2 --connections 2 --batch-size 32", 2)
+DELETES = Load("deletes", f"--mix read=0.5,update=0.3,delete=0.2 --records 16 {RACING}", 3)
 WITHOUT_FAULTS = (
     CONTRACT,
     Load("races", f"--workload A --records 4 {RACING}", 4),
@@ -65,7 +67,7 @@ WITHOUT_FAULTS = (
     Load("long-keys", f"--workload A --records 64 --keys user --key-prefix {KEY_PREFIX} {RACING}", 2),
     Load("changing-lengths", f"--workload A --records 8 --value-bytes 24..1000 {RACING}", 3),
     Load("long-values", f"--workload A --records 8 --value-bytes 24..100000 {RACING}", 2),
-    Load("deletes", f"--mix read=0.5,update=0.3,delete=0.2 --records 16 {RACING}", 3),
+    DELETES,
 )  # fmt: skip
 EXPIRY = Load("expiry", f"--mix read=0.9,update=0.1 --records 64 --ttl 600ms --rate 1000 {RACING}", 4)
 
@@ -76,7 +78,8 @@ def loads(subject: Subject) -> list[Load]:
     if subject.members > 1:
         found += _of_minority(subject)
     obstacle = None if subject.is_durable else "only a store with durable = true is restarted"
-    under_load = f"--workload A --records 16 --value-bytes 24..1000 --rate 5000 {RACING}"
+    mix = "read=0.5,update=0.3,delete=0.2" if subject.has_deletes else "read=0.5,update=0.5"
+    under_load = f"--mix {mix} --records 16 --value-bytes 24..1000 --rate 5000 {RACING}"
     return [
         *found,
         _kill_all("kill-all-idle", NEARLY_IDLE, subject.members, obstacle),

@@ -125,7 +125,8 @@ def _of_whole_run(summary: Summary, has_members: bool) -> Result:
         if has_only_hung_up and not has_members and not events:
             return Result(BUG, failures)
         if not has_members or summary.get("failed_share", 0) > FAILED_SHARE_MAX:
-            return Result(NOT_TRIED, failures)
+            seen = failures.partition("(seen: ")[2].rpartition(")")[0]
+            return Result(NOT_TRIED, f"no answer was wrong, but operations failed: {seen or failures}")
     if nothing := _reason(summary, "nothing-measured"):
         return Result(NOT_TRIED, nothing)
     said = [f"{summary['verified']:,} values checked, {summary['audit']['acknowledged']:,} writes audited"]

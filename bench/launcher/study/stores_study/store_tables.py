@@ -64,6 +64,10 @@ class Run:
         lengths = [event.get("outage_secs") for event in self.summary.get("events", ())]
         return max((secs for secs in lengths if secs is not None), default=None)
 
+    def longest_wait_secs(self) -> float:
+        """An operation that the client has abandoned has no latency, so the outage counts too."""
+        return max(self.latency_ms("max") / 1e3, self.outage_secs() or 0)
+
     def store_micros(self) -> float | None:
         return None if self.store_cores is None else 1e6 * self.store_cores / self.ops_per_sec
 
@@ -94,7 +98,7 @@ class Row:
 
     @property
     def pauses_secs(self) -> list[float]:
-        return [run.latency_ms("max") / 1e3 for run in self.runs]
+        return [run.longest_wait_secs() for run in self.runs]
 
     @property
     def in_flight(self) -> float:

@@ -286,7 +286,7 @@ class Stores(Series):
             row.failures.insert(0 if is_wrong else len(row.failures), hidden(str(error)))
             say(f"{turn:>6} {row.name:<24} {hidden(str(error))}")
             return None
-        remark = f"longest wait {run.latency_ms('max') / 1e3:.2f} s" if self._events else run.summary["verdict"]
+        remark = f"longest wait {run.longest_wait_secs():.2f} s" if self._events else run.summary["verdict"]
         say(f"{turn:>6} {row.name:<24} {run.ops_per_sec:>14,.0f} ops/s  {remark}  {run.form}")
         return run
 

@@ -227,6 +227,14 @@ mod tests {
     }
 
     #[test]
+    fn a_violation_shows_the_first_stale_read() {
+        let mut rows = vec![put(1, 100), put(2, 200)];
+        rows.extend([205, 1_000, 2_000].map(|from| get(1, 1, from)));
+        let operations = check(&rows, false).1.unwrap().operations;
+        assert_eq!(operations[2].begin_secs, Some(1e-6));
+    }
+
+    #[test]
     fn a_write_that_is_not_recorded_may_have_happened_at_any_time() {
         let mut rows = vec![put(1, 100), put(5, 200), get(3, 1, 300)];
         assert_eq!(check(&rows, false).1, None);

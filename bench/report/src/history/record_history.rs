@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use batchkv_workload::history::{Action, Event, shortest_violation};
+use batchkv_workload::history::{Action, Event, check, shortest_violation};
 
 use super::history_row::{HistoryRow, RowOperation};
 use super::value::ValueId;
@@ -105,7 +105,22 @@ impl RecordHistory<'_> {
             answered: earlier_end(value),
         });
         let own = self.events.iter().map(|told| told.event);
-        shortest_violation(&Vec::from_iter(earlier.chain(own)))
+        self.with_first_wrong_read(shortest_violation(&Vec::from_iter(earlier.chain(own))))
+    }
+
+    /// Many reads may return the same wrong value. The first of them is the closest to its cause.
+    fn with_first_wrong_read(&self, mut violation: Vec<Event>) -> Vec<Event> {
+        let Some(last) = violation.pop() else {
+            return violation;
+        };
+        let after = violation.last().map_or(0, |event| event.sent);
+        let events = self.events.iter().map(|told| told.event);
+        let alike =
+            events.filter(|it| it.action == last.action && (after..last.sent).contains(&it.sent));
+        let wrong = alike.filter(|it| check(&[&violation[..], &[*it]].concat()).is_err());
+        let first = wrong.min_by_key(|it| it.sent);
+        violation.push(first.unwrap_or(last));
+        violation
     }
 
     fn origin(&self, event: &Event) -> Option<&RecordedEvent<'_>> {

@@ -113,7 +113,7 @@ impl Rule {
                 "the server does not store the write, changes its value, or takes an expiry time of 0 for now",
             ),
             Self::NextConnection => Some(
-                "the server takes different keys for one, for example because it reads them as numbers",
+                "the server takes different keys for one, for example because it reads them as numbers or cuts them short",
             ),
             Self::SecondConnection => {
                 Some("each connection or process of the server has its own map")

@@ -5,6 +5,7 @@ use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 use super::unfinished_store::take_command;
 use crate::targets::bulk;
@@ -23,6 +24,8 @@ pub enum Deposed {
     HangsUp,
     /// Refuses writes, and answers gets from its old records.
     ReadsItsCopy,
+    /// The same, but each get first waits for 1.5 s.
+    ReadsItsCopyLate,
 }
 
 type Records = HashMap<Vec<u8>, Vec<u8>>;
@@ -75,7 +78,14 @@ impl MemberStore {
         while let count @ 1.. = stream.read(&mut room)? {
             input.extend_from_slice(&room[..count]);
             while let Some(command) = take_command(&mut input) {
-                stream.write_all(&self.reply(member, &command)?)?;
+                let reply = self.reply(member, &command)?;
+                let is_late = self.deposed == Deposed::ReadsItsCopyLate
+                    && member == 0
+                    && command[0] == b"GET";
+                if is_late && self.state.lock().unwrap().old_records.is_some() {
+                    thread::sleep(Duration::from_millis(1500));
+                }
+                stream.write_all(&reply)?;
             }
         }
         Ok(())
@@ -91,8 +101,12 @@ impl MemberStore {
             return Ok(REFUSAL.to_vec());
         };
         Ok(match self.deposed {
-            Deposed::ReadsItsCopy if command[0] == b"GET" => get(old_records, &command[1]),
-            Deposed::Refuses | Deposed::ReadsItsCopy => REFUSAL.to_vec(),
+            Deposed::ReadsItsCopy | Deposed::ReadsItsCopyLate if command[0] == b"GET" => {
+                get(old_records, &command[1])
+            }
+            Deposed::Refuses | Deposed::ReadsItsCopy | Deposed::ReadsItsCopyLate => {
+                REFUSAL.to_vec()
+            }
             Deposed::FallsSilent => Vec::new(),
             Deposed::HangsUp => return Err(io::ErrorKind::ConnectionReset.into()),
             Deposed::Fails => {
