@@ -35,7 +35,7 @@ LOAD = ("--workload", "A", "--records", "8", "--rate", "200", "--warmup-secs", "
         ("cache-of-connection", "Each operation must take effect once"),
         ("evicts-silently", "the audit found nothing"),
         ("crash-when-large", "exit code 3"),
-        ("cuts-keys", "takes different keys for one"),
+        ("cuts-keys", "must keep different keys apart"),
         ("keeps-old-tail", "extra bytes"),
         ("delete-uncovers-old-value", "must"),
         ("expires-early", "found nothing"),

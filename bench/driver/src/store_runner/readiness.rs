@@ -70,7 +70,7 @@ pub(super) async fn wait(
     let listeners = listeners::of(&Descendants::now()?.ids);
     if let Some(open) = listeners.iter().find(|it| it.ip().is_unspecified()) {
         notify(&format!(
-            "the store listens on {open}, which includes the node's public addresses; {CURE}"
+            "the store listens on {open}, which includes the node's public addresses; make it listen only on its {{address}}"
         ));
     }
     Ok(())

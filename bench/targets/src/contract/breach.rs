@@ -111,7 +111,14 @@ impl Breach {
             "cause",
             self.known_cause.clone().unwrap_or_else(usual_cause),
         ));
-        writeln!(text, "The store must {}.", self.rule.demand()).expect("a string takes all text");
+        // The trial of the next connection is the first that reads a second key.
+        let mixes_keys = self.rule == Rule::NextConnection && self.symptom == Symptom::WrongAnswer;
+        let demand = if mixes_keys {
+            "keep different keys apart".into()
+        } else {
+            self.rule.demand()
+        };
+        writeln!(text, "The store must {demand}.").expect("a string takes all text");
         for (label, line) in lines {
             writeln!(text, "  {label:<6} {line}").expect("a string takes all text");
         }
