@@ -360,12 +360,13 @@ def configurations() -> dict[str, str]:
 
 def test_configuration_files_are_valid(tmp_path: Path) -> None:
     found = configurations()
-    assert sorted(found) == ["run.toml", "server.toml", "study.toml"]
+    assert sorted(found) == ["raft.toml", "run.toml", "server.toml", "study.toml"]
     for name, text in found.items():
         (tmp_path / name).write_text(text)
     # This machine may have a public address.
     check_flags(PROGRAMS / "batchkv-server", "--config", tmp_path / "server.toml", "--allow-public")
     run("./run-cluster.sh", "--config", tmp_path / "run.toml", "--local", "--list-nodes")
+    assert parse(["--store", str(tmp_path / "raft.toml")]).replication.members == 3
 
 
 def test_flags_of_the_documents_exist(tmp_path: Path) -> None:
