@@ -38,6 +38,13 @@ def show(function, *given):
     except errors.UsageError as error:
         print(error)
 
+# The advice in these refusals names the events and stores of its own version.
+def show_without_advice(function, *given):
+    try:
+        print(function(*given))
+    except errors.UsageError as error:
+        print("refused", str(error).partition(":")[0])
+
 print(flags.WARMUP_SECS_DEFAULT, flags.WINDOW_SECS_DEFAULT, flags.SEED_DEFAULT, sorted(default_load.NAMING))
 show(measurement.split, ["a", "--", "--audit"])
 kinds = ("", "--replicas 3", "--store redis", "--store redis-replicated", "--store batchkv-resp-replicated")
@@ -54,8 +61,8 @@ for words in (*kinds, "--target redis://localhost"):
         print(Path(directory, "deployment.json").read_text())
 for event in ("1s kill leader", "1s stop 1", "1s stop 5", "1s drain 0", "40s stop 1"):
     config = arguments.parse(["--event", event])
-    show(events.check_independent, config.events)
-    show(events.check_of_members, config.events, 3)
+    show_without_advice(events.check_independent, config.events)
+    show_without_advice(events.check_of_members, config.events, 3)
     show(kubernetes.check_events, config, 3)
 """
 
@@ -91,5 +98,5 @@ def test_only_the_listed_names_are_gone(release: Path) -> None:
 
 def test_a_script_prints_the_same_with_both_launchers(release: Path) -> None:
     released = output_of(sys.executable, "-c", SCRIPT, cwd=release)
-    assert "--bootstrap" in released and "form no cluster" in released
+    assert "--bootstrap" in released and "refused --event '1s kill leader'" in released
     assert output_of(sys.executable, "-c", SCRIPT) == released

@@ -22,9 +22,10 @@ OLDEST_PYTHON = found(r'requires-python = ">=(.+)"', "pyproject.toml")
 
 
 def resolve(python: str, *files: object, code: int = 0) -> str:
-    """Only wheels count, because users may lack the compilers and headers for other packages."""
-    flags = ("--system-certs", "--python", sys.executable, "--python-version", python, "--only-binary", ":all:")
-    return output_of(sys.executable, "-m", "uv", "pip", "compile", *flags, *files, code=code)
+    """Only wheels count, because users may lack compilers and headers. PySyncObj has no wheel, but is pure Python."""
+    flags = ("--system-certs", "--python", sys.executable, "--python-version", python)
+    wheels = ("--only-binary", ":all:", "--no-binary", "pysyncobj")
+    return output_of(sys.executable, "-m", "uv", "pip", "compile", *flags, *wheels, *files, code=code)
 
 
 def test_readme_names_the_oldest_versions() -> None:
