@@ -448,3 +448,14 @@ def test_stores_are_compared_on_the_hosts_of_a_file(tmp_path: Path, nodes: Calla
     page = (tmp_path / "stores/report.html").read_text()
     assert "redis-server --bind 127.0.0.1 --port " in page
     assert "Replicated stores" in page
+
+
+@pytest.mark.skipif(programs_absent() or not shutil.which("redis-server"), reason="needs the programs and redis-server")
+def test_redis_replicates_between_data_addresses_that_are_no_source_addresses(real: Launcher, nodes: Callable[[int], Nodes]) -> None:
+    found = nodes(4)
+    hosts = Path(found.hosts_file())
+    # A connection to any loopback address comes from 127.0.0.1.
+    logins = [line.split()[0] for line in hosts.read_text().splitlines()]
+    hosts.write_text("".join(f"{login} 127.0.0.{index + 2}\n" for index, login in enumerate(logins)))
+    done = real.run("--store", "redis-replicated", "--hosts-file", str(hosts), *found.options(), "--no-plots", *SHORT, *BY_COUNT)
+    assert done.returncode == 0, done.stdout + done.stderr
