@@ -65,6 +65,7 @@ class Summary(TypedDict, total=False):
     member_reads: dict[str, Any]
     pauses: list[list[float]]
     has_hang_ups: bool
+    has_error_replies: bool
     has_store_failed: bool
     has_partial_audit: bool
     # The launcher adds these.

@@ -56,6 +56,12 @@ def test_an_open_refusal_is_no_bug(style: str, load: str, tmp_path: Path) -> Non
     assert result.status == NOT_TRIED and "ERR" in result.text, result.text
 
 
+@pytest.mark.deployments
+def test_members_that_are_full_have_no_bug(tmp_path: Path) -> None:
+    result = try_variant("refuses-many-records", "growth", tmp_path, PROGRAMS)
+    assert result.status == NOT_TRIED and "is full" in result.text, result.text
+
+
 def test_the_printed_command_repeats_a_bug_and_its_report_shows_it(shell: UserShell, tmp_path: Path) -> None:
     store = description(tmp_path, is_replicated=False, variant="cache-of-connection")
     said = shell.study("check", store, "--on-failure", "stop", "--no-report", codes=(1,))

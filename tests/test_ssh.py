@@ -451,7 +451,7 @@ def test_stores_are_compared_on_the_hosts_of_a_file(tmp_path: Path, nodes: Calla
 
 
 @pytest.mark.skipif(programs_absent() or not shutil.which("redis-server"), reason="needs the programs and redis-server")
-def test_redis_replicates_between_data_addresses_that_are_no_source_addresses(real: Launcher, nodes: Callable[[int], Nodes]) -> None:
+def test_redis_replicates_if_nodes_connect_from_other_addresses_than_they_listen_on(real: Launcher, nodes: Callable[[int], Nodes]) -> None:
     found = nodes(4)
     hosts = Path(found.hosts_file())
     # A connection to any loopback address comes from 127.0.0.1.

@@ -8,7 +8,8 @@ from resp_server import OK, UNKNOWN, bulk, serve
 # Each bug, with a load of `check` that must find it.
 BUGS = {"followers-read-their-copy": "races", "leader-reads-its-copy": "cut", "reply-before-commit": "cut"}
 # In these variants the store is correct, too.
-STYLES = ("forwarding", "no-roles")
+STYLES = ("forwarding", "no-roles", "refuses-many-records")
+RECORDS_MAX = 300
 COMMIT_SECS = 3
 
 
@@ -47,6 +48,8 @@ def execute(words: list[bytes]) -> bytes:
     try:
         if name == b"GET":
             return bulk(store.get(words[1], sync=True, timeout=COMMIT_SECS))
+        if variant == "refuses-many-records" and len(store.records) >= RECORDS_MAX:
+            return b"-ERR the store is full\r\n"
         store.set(*words[1:], sync=variant != "reply-before-commit", timeout=COMMIT_SECS)
         return OK
     except SyncObjException as error:

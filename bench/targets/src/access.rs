@@ -107,12 +107,12 @@ impl StoreAccess {
     ) -> Result<Vec<StoreConnection<P>>, Fault> {
         let tried = self.chosen_host();
         match self.open().await {
-            Err(_) if self.run().has_members => self.reopen(tried).await,
+            Err(fault) if self.run().has_members && !fault.is_breach() => self.reopen(tried).await,
             opened => opened,
         }
     }
 
-    /// As `open`, after the server at `lost` has failed, as soon as the store is ready.
+    /// Connects again after the server at `lost` has failed. It waits for the failover.
     pub(crate) async fn reopen<P: StoreProtocol>(
         &self,
         lost: &str,

@@ -88,7 +88,15 @@ impl WorkerConnections {
             ..ConnectOptions::default()
         };
         if config.has_targets() {
+            // The relay's hello waits for an election.
+            let has_members = config.targets.iter().any(Target::chooses_member);
+            let election_time = if has_members {
+                FAILOVER_TIME
+            } else {
+                Duration::ZERO
+            };
             let options = ConnectOptions {
+                connect_time: options.connect_time + election_time,
                 silence_time: FAILOVER_TIME + SILENCE_TIME,
                 ..options
             };

@@ -35,7 +35,7 @@ pub(crate) enum Message {
     WrongFlag(ConfigError),
     /// Something went wrong; a sentence.
     Failed(String),
-    /// The store has not returned a written record; a sentence.
+    /// The audit's gets of a record kept failing; a sentence.
     Unreadable(String),
     /// The last message.
     Finished(Box<WorkerTotals>),

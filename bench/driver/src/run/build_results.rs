@@ -113,6 +113,7 @@ fn extension(
     let client = config.member.client as usize;
     let mut extension = SummaryExtension::new(outcome.snapshots.busiest_threads(client), latencies);
     extension.has_hang_ups = config.targets.iter().any(|it| it.has_hang_ups());
+    extension.has_error_replies = config.targets.iter().any(|it| it.has_error_replies());
     extension.has_store_failed = outcome.has_store_failed;
     extension.has_partial_audit = outcome.has_partial_audit;
     for totals in outcome.workers.iter().filter_map(|it| it.faults.as_ref()) {

@@ -481,7 +481,9 @@ impl Run {
                 }
             }
             Message::Unreadable(text) => {
-                self.outcome.has_store_failed = true;
+                // Members may refuse gets during an election.
+                let has_members = self.config.targets.iter().any(|it| it.chooses_member());
+                self.outcome.has_store_failed |= !has_members;
                 self.outcome.failures.push(text);
             }
             // Several workers can report the same failure of one server.

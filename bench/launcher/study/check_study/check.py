@@ -47,8 +47,8 @@ Flags; a flag of a run, like --hosts-file or --server-args, may stand on either 
 RESERVED = ("--store", "--target", "--hosts", "--event", "--replicas", "--servers", "--logs")
 # The client then ends at once if the store lacks a feature, and limits the stages after the window.
 FOR_CHECK = "--for-check"
-# The words of the store's runner for a server that has stopped answering, and for one that listens on all addresses.
-HANGS, LISTENS_WIDELY = "the store hangs", "public addresses"
+# The words of the store's runner for a server that listens on all addresses.
+LISTENS_WIDELY = "public addresses"
 # Sentinels must fail over while a member is away.
 DOWN_AFTER_MILLIS = 1000
 NAME_WIDTH, STATUS_WIDTH = 18, 11
@@ -74,6 +74,7 @@ class Check(Series):
         self._results: list[tuple[Load, Result]] = []
         self._runs_with_bugs: list[Outcome] = []
         self._has_warned = False
+        self._may_fill = False
 
     def execute(self) -> int:
         """Only a bug has the exit code 1."""
@@ -130,17 +131,19 @@ class Check(Series):
 
     def _try(self, load: Load, round_number: int) -> Result:
         request = self._request(load, round_number)
-        outcome = self.runner.run(self.folder.path, replace(request, words=[*request.words, FOR_CHECK]))
-        if lost := outcome.failure(SshFailed.kind):
-            raise SshFailed(lost.get("message") or lost["reason"])
+        has_members = self._subject.members > 1
+        outcome, complaints = self._run(request)
+        if has_members and results.may_be_election(outcome):
+            # A broken rule shows at each start, but an election does not.
+            outcome, complaints = self._run(replace(request, name=f"{request.name}-again"))
         self._learn_roles(outcome)
-        complaints = (self.folder.path / request.name / COMPLAINTS).read_text(encoding="utf-8").strip()
-        result = results.judge(outcome, complaints, self._subject.members > 1)
+        result = results.judge(outcome, complaints, has_members, self._may_fill)
         self._warn_of_addresses(complaints)
         if load is loads.DELETES and result.status == PASSED:
             self._subject = replace(self._subject, has_deletes=True)
-        has_hung = outcome.has_failed_server and HANGS in complaints
-        if has_hung or (load is loads.CONTRACT and not outcome.summary):
+        if load is loads.GROWTH and result.status == NOT_TRIED and outcome.summary:
+            self._may_fill = results.has_refusals(outcome.summary)
+        if load is loads.CONTRACT and not outcome.summary:
             result = replace(result, ends_check=True)
         if result.status == PASSED and load.remark:
             return replace(result, text=f"{result.text}; {load.remark}")
@@ -149,6 +152,13 @@ class Check(Series):
         self._runs_with_bugs.append(outcome)
         command = self.command(request) if "--bin-dir" in self.values else request.command
         return replace(result, text=f"{result.text}\nfiles: {outcome.files}\nrepeat: {command}")
+
+    def _run(self, request: Request) -> tuple[Outcome, str]:
+        """The outcome, and the launcher's error messages."""
+        outcome = self.runner.run(self.folder.path, replace(request, words=[*request.words, FOR_CHECK]))
+        if lost := outcome.failure(SshFailed.kind):
+            raise SshFailed(lost.get("message") or lost["reason"])
+        return outcome, (self.folder.path / request.name / COMPLAINTS).read_text(encoding="utf-8").strip()
 
     def _warn_of_addresses(self, complaints: str) -> None:
         warning = next((line for line in complaints.splitlines() if LISTENS_WIDELY in line), None)

@@ -59,11 +59,12 @@ class Load:
 
 
 CONTRACT = Load("contract", "--workload A --records 64 --tasks 2 --connections 2 --batch-size 32", 2)
+GROWTH = Load("growth", "--mix read=0.3,insert=0.7 --records 64 --tasks 8 --connections 8 --batch-size 16 --operations 300k", 5)
 DELETES = Load("deletes", f"--mix read=0.5,update=0.3,delete=0.2 --records 16 {RACING}", 3)
 WITHOUT_FAULTS = (
     CONTRACT,
     Load("races", f"--workload A --records 4 {RACING}", 4),
-    Load("growth", "--mix read=0.3,insert=0.7 --records 64 --tasks 8 --connections 8 --batch-size 16 --operations 300k", 5),
+    GROWTH,
     Load("long-keys", f"--workload A --records 64 --keys user --key-prefix {KEY_PREFIX} {RACING}", 2),
     Load("changing-lengths", f"--workload A --records 8 --value-bytes 24..1000 {RACING}", 3),
     Load("long-values", f"--workload A --records 8 --value-bytes 24..100000 {RACING}", 2),

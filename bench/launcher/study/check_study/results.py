@@ -21,13 +21,19 @@ PASSED, BUG, NOT_TRIED = "passed", "BUG", "not tried"
 FAILED_SHARE_MAX = 0.05
 # After a longer restart, the client may have given up before the store could answer.
 RESTART_SECS_MAX = 10
-# The client and the store's runner use these words for a broken rule, and for an error reply.
-BROKEN_RULE, ERROR_REPLY = "The store must ", "it answers "
+# The client and the store's runner begin a broken rule with these words.
+BROKEN_RULE = "The store must "
+# The runner's words for a server that has not become ready in time.
+NOT_READY = "(ready-secs)"
+# The runner's words for a server that fails one last get, after a client has failed.
+HANGS = "the store hangs"
+STOPPED_ANSWERING = (HANGS, "the store no longer answers")
 # The kernel holds a killed server's port for a minute, unless the server sets SO_REUSEADDR.
 PORT_TAKEN = "address already in use"
-# In the text of a broken contract: the store's reply, and the cures for values that it does not take.
+# The lines of a broken contract that show the store's reply.
 _CAME = re.compile(r"^  came +(.*)", re.MULTILINE)
-_CURE_FOR_VALUES = re.compile(r"run with:( --target-options text| --value-bytes \d+)+$")
+_ERROR_REPLIES = ("-", "SERVER_ERROR", "CLIENT_ERROR")
+_NO_REPLIES = ("the end of the connection", "nothing for ", "no connection")
 
 
 @dataclass(frozen=True)
@@ -38,8 +44,8 @@ class Result:
     ends_check: bool = False
 
 
-def judge(outcome: Outcome, complaints: str, has_members: bool) -> Result:
-    """`complaints` are the launcher's error messages."""
+def judge(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool = False) -> Result:
+    """`complaints` are the launcher's error messages. `may_fill`: the store has refused inserts in an earlier load."""
     summary = outcome.summary or {}
     if unsupported := outcome.failure("unsupported"):
         return Result(NOT_TRIED, unsupported["message"])
@@ -47,8 +53,12 @@ def judge(outcome: Outcome, complaints: str, has_members: bool) -> Result:
         return Result(NOT_TRIED if _is_refusal(breach["message"], has_members) else BUG, breach["message"])
     if wrong := _wrong_answer(summary):
         return Result(BUG, wrong)
-    if outcome.has_failed_server:
-        return Result(BUG if _has_server_bug(outcome, complaints) else NOT_TRIED, _with_advice(complaints))
+    # One slow or refused get proves nothing against a server that has served the client to the end.
+    has_stopped_answering = any(words in complaints for words in STOPPED_ANSWERING)
+    has_served_to_end = bool(summary) and not summary.get("has_store_failed")
+    if outcome.has_failed_server and not (has_stopped_answering and has_served_to_end):
+        status = BUG if _has_server_bug(outcome, complaints) else NOT_TRIED
+        return Result(status, _with_advice(complaints), ends_check=HANGS in complaints)
     if not summary or outcome.exit_code in (None, UsageError.exit_code):
         return Result(NOT_TRIED, outcome.reason)
     events = summary.get("events", ())
@@ -59,15 +69,39 @@ def judge(outcome: Outcome, complaints: str, has_members: bool) -> Result:
             return Result(NOT_TRIED, slow)
         if not summary.get("has_store_failed"):
             return Result(NOT_TRIED, failure)
+        # A full store serves no write, and a member that refuses writes gets no gets either.
+        if has_refusals(summary) and (may_fill or not events):
+            return Result(NOT_TRIED, _failed_operations(summary) or failure)
         return Result(BUG, failure, ends_check=not events)
     return _of_whole_run(summary, has_members)
 
 
+def has_refusals(summary: Summary) -> bool:
+    """Whether the store has answered an operation with an error."""
+    return bool(summary.get("has_error_replies") or summary.get("errors"))
+
+
+def may_be_election(outcome: Outcome) -> bool:
+    """Whether a member has broken the contract only as a deposed leader may: by errors, hang-ups or silence."""
+    breach = outcome.failure(CONTRACT)
+    replies = _CAME.findall(breach["message"]) if breach else []
+    return bool(replies) and all(it.startswith(_ERROR_REPLIES) or any(end in it for end in _NO_REPLIES) for it in replies)
+
+
 def _is_refusal(breach: str, has_members: bool) -> bool:
-    """Whether a broken contract is only error replies: to values that the store does not take, or in an election."""
+    """Whether all broken rules got error replies. A member may give those to anything, a single server only to values."""
     replies = _CAME.findall(breach)
-    are_errors = bool(replies) and all(reply.startswith(("-", "SERVER_ERROR", "CLIENT_ERROR")) for reply in replies)
-    return are_errors and (has_members or bool(_CURE_FOR_VALUES.search(breach.strip())))
+    are_errors = bool(replies) and all(reply.startswith(_ERROR_REPLIES) for reply in replies)
+    are_of_values = breach.count(BROKEN_RULE) == breach.count(f"{BROKEN_RULE}keep a value ")
+    return are_errors and (has_members or are_of_values)
+
+
+def _failed_operations(summary: Summary) -> str | None:
+    failures = _reason(summary, "refused", "unknown")
+    if not failures:
+        return None
+    seen = failures.partition("(seen: ")[2].rpartition(")")[0]
+    return f"no answer was wrong, but operations failed: {seen or failures}"
 
 
 def _reason(summary: Summary, *rules: str) -> str | None:
@@ -91,7 +125,7 @@ def _has_server_bug(outcome: Outcome, complaints: str) -> bool:
         return False
     of_servers = [it for it in outcome.failures if it["role"] == "server" and it["kind"] != "timeout"]
     after_start = [it for it in of_servers if it["reason"] != "did not start" and " before " not in it["reason"]]
-    return bool(after_start) or BROKEN_RULE in complaints
+    return (bool(after_start) and NOT_READY not in complaints) or BROKEN_RULE in complaints
 
 
 def _with_advice(complaints: str) -> str:
@@ -121,12 +155,11 @@ def _of_whole_run(summary: Summary, has_members: bool) -> Result:
     if summary.get("has_partial_audit"):
         return Result(NOT_TRIED, "no answer was wrong, but the store became too slow for the audit")
     if failures := _reason(summary, "refused", "unknown"):
-        has_only_hung_up = summary.get("has_hang_ups") and ERROR_REPLY not in failures and not summary["errors"]
+        has_only_hung_up = summary.get("has_hang_ups") and not has_refusals(summary)
         if has_only_hung_up and not has_members and not events:
             return Result(BUG, failures)
         if not has_members or summary.get("failed_share", 0) > FAILED_SHARE_MAX:
-            seen = failures.partition("(seen: ")[2].rpartition(")")[0]
-            return Result(NOT_TRIED, f"no answer was wrong, but operations failed: {seen or failures}")
+            return Result(NOT_TRIED, _failed_operations(summary) or failures)
     if nothing := _reason(summary, "nothing-measured"):
         return Result(NOT_TRIED, nothing)
     said = [f"{summary['verified']:,} values checked, {summary['audit']['acknowledged']:,} writes audited"]

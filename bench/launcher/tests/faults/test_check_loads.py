@@ -52,9 +52,10 @@ def found(*rules: str) -> list[dict[str, str]]:
         ({"findings": found("stale-members")}, True, BUG),
         ({"findings": found("failed"), "has_store_failed": True}, True, BUG),
         ({"findings": found("failed")}, True, NOT_TRIED),
+        ({"findings": found("failed"), "has_store_failed": True, "has_error_replies": True}, True, NOT_TRIED),
         ({"findings": found("failed"), "has_store_failed": True, "events": [restart(30)]}, False, NOT_TRIED),
         ({"events": [restart(3, took=False), restart(4)]}, False, PASSED),
-        ({"findings": [{"rule": "unknown", "reason": 'it answers "ERR full"'}], "has_hang_ups": True}, False, NOT_TRIED),
+        ({"findings": found("unknown"), "has_error_replies": True, "has_hang_ups": True}, False, NOT_TRIED),
         ({"findings": found("unknown"), "failed_share": 0.01}, False, NOT_TRIED),
         ({"findings": found("unknown"), "has_hang_ups": True}, False, BUG),
         ({"findings": found("unknown"), "has_hang_ups": True, "failed_share": 0.01}, True, PASSED),
@@ -72,12 +73,13 @@ def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> 
     ("kind", "role", "reason", "complaints", "status"),
     [
         ("unsupported", "client", "", "", NOT_TRIED),
-        ("contract", "client", "", "  came   -ERR protocol error\nrun with: --target-options serial", BUG),
-        ("contract", "client", "", "  came   $1\nrun with: --target-options text", BUG),
-        ("contract", "client", "", "  came   -ERR no UTF-8\nrun with: --target-options text", NOT_TRIED),
+        ("contract", "client", "", "The store must answer a pipeline.\n  came   -ERR protocol error\nrun with: --target-options serial", BUG),
+        ("contract", "client", "", "The store must keep a value that is not UTF-8.\n  came   $1", BUG),
+        ("contract", "client", "", "The store must keep a value that is not UTF-8.\n  came   -ERR no UTF-8", NOT_TRIED),
         ("timeout", "server", "was not ready within 60 s", "", NOT_TRIED),
         ("failed", "server", "ended with exit code 1 before the cluster was complete", "", NOT_TRIED),
         ("failed", "server", "failed", "the store ended with exit code 3", BUG),
+        ("failed", "server", "failed", "the store did not answer at it within 30 s (ready-secs)", NOT_TRIED),
         ("failed", "server", "failed", "OSError: [Errno 98] Address already in use", NOT_TRIED),
         ("failed", "server", "did not start", "No module named raft", NOT_TRIED),
         ("failed", "server", "did not start", "The store must answer a get.", BUG),
@@ -86,3 +88,26 @@ def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> 
 def test_a_run_without_a_summary(kind: str, role: str, reason: str, complaints: str, status: str) -> None:
     failure = {"kind": kind, "role": role, "node": "node0", "reason": reason, "message": complaints}
     assert results.judge(Outcome(1, Path(), [failure], None), complaints, has_members=False).status == status
+
+
+@pytest.mark.parametrize(("may_fill", "status"), [(False, BUG), (True, NOT_TRIED)])
+def test_refusals_after_a_fault_are_a_bug_unless_the_store_may_be_full(may_fill: bool, status: str) -> None:
+    summary = SOUND | {"findings": found("failed"), "has_store_failed": True, "errors": 1, "events": [restart(1)]}
+    assert results.judge(Outcome(1, Path(), [], summary), "", True, may_fill).status == status
+
+
+@pytest.mark.parametrize(("has_store_failed", "status"), [(False, NOT_TRIED), (True, BUG)])
+def test_a_slow_last_get_is_a_hang_only_if_the_client_has_waited_too(has_store_failed: bool, status: str) -> None:
+    failure = {"kind": "failed", "role": "server", "node": "node0", "reason": "failed"}
+    summary = SOUND | {"findings": found("failed"), "has_store_failed": has_store_failed}
+    result = results.judge(Outcome(1, Path(), [failure], summary), "the store hangs: it did not answer", False)
+    assert (result.status, result.ends_check) == (status, has_store_failed)
+
+
+@pytest.mark.parametrize(
+    ("came", "may_be"),
+    [("-READONLY", True), ("+OK, then the end of the connection", True), ("nothing for 2.0 s", True), ("$1", False)],
+)
+def test_an_election_explains_no_wrong_answer(came: str, may_be: bool) -> None:
+    failure = {"kind": "contract", "role": "client", "message": f"The store must answer.\n  came   {came}"}
+    assert results.may_be_election(Outcome(1, Path(), [failure], None)) == may_be

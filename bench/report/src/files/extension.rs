@@ -33,7 +33,10 @@ pub struct SummaryExtension {
     /// Whether another store has closed a connection with unanswered operations, or the client has left a silent member.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_hang_ups: bool,
-    /// Whether the store has certainly caused the finding `failed`. An open refusal, a slow store and the client do not count.
+    /// Whether another store has answered an operation with an error that leaves its outcome unknown.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_error_replies: bool,
+    /// Whether the store has caused the finding `failed` by ceasing to serve. A refused load, a slow store and the client do not count.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_store_failed: bool,
     /// Whether the study `check` has ended the audit at its time limit.

@@ -133,6 +133,7 @@ fn merge_extensions(
     let threads = threads.chain(store_threads).cloned().collect();
     let mut extension = SummaryExtension::new(threads, latencies);
     extension.has_hang_ups = clients.iter().any(|it| it.extension.has_hang_ups);
+    extension.has_error_replies = clients.iter().any(|it| it.extension.has_error_replies);
     extension.has_store_failed = clients.iter().any(|it| it.extension.has_store_failed);
     extension.has_partial_audit = clients.iter().any(|it| it.extension.has_partial_audit);
     for pauses in clients.iter().filter_map(|it| it.extension.pauses.as_ref()) {

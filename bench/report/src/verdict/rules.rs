@@ -110,7 +110,7 @@ pub(super) const RULES: [Rule; 45] = [
     rule("not-checked", Setting("some checks lack their data, see --details"), Derived,
         "data for a rule are missing; the rule and the data are named"),
     rule("planned-faults", Setting("operations failed during the planned faults"), Derived,
-        "another store failed operations only during events and the 10 s after them; it then took writes again, and the audit ran"),
+        "another store failed operations only during events and the 10 s after them; it then recovered, and the audit ran"),
     rule("not-loaded", Setting("--no-load"), Client(workload::not_loaded),
         "`--no-load`; or the store already has the records that the run inserts, or a quarter more records than it loads"),
     rule("not-verified", Setting("--no-verify, or no value was read"), Client(workload::not_verified),

@@ -64,7 +64,7 @@ impl FailedOperations {
                 );
             }
             let reason = format!(
-                "{} failed during {times}. The store then took writes again. The other checks allow that each operation of \
+                "{} failed during {times}. The store then recovered. The other checks allow that each operation of \
                  unknown outcome took effect, or did not.",
                 counted(self.planned as usize, "operation")
             );

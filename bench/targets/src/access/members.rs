@@ -20,7 +20,7 @@ use crate::store::{Fault, StoreProtocol};
 const PROBE_KEY: &[u8] = b"batchkv-member";
 /// At the start the address names the leader first. That member gets this long, so that no follower forwards the workload.
 const HEAD_START: Duration = Duration::from_secs(1);
-/// A member that has not answered gets the next write after this time, or after a quarter of the search's time if that is longer.
+/// A member that has not answered gets the next write after this time, or after a quarter of the elapsed search if that is longer.
 /// So the writes of a long election cannot overload a slow store.
 const OVERLAP_TIME_MIN: Duration = Duration::from_millis(300);
 
