@@ -7,11 +7,12 @@ import os
 import shlex
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 import test_ssh
-from planted_bugs import BUGS, description, single_store, try_load, try_variant
+from planted_bugs import BUGS, STORES, description, single_store, try_load, try_variant
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent
 from user_shell import UserShell
 
@@ -78,6 +79,17 @@ def test_a_store_that_does_not_start_is_not_checked(shell: UserShell, tmp_path: 
     assert "AssertionError: no-such-variant" in shell.study("check", store, codes=(2,))
 
 
+@cuts
+def test_a_full_disk_ends_the_check_without_a_pass(tmp_path: Path) -> None:
+    (disk := tmp_path / "disk").mkdir()
+    server = f"head -c 8M /dev/zero >>{disk}/filler && exec {sys.executable} -B {STORES}/single_store.py {{host}} {{dir}}"
+    (tmp_path / "mine.toml").write_text(f'protocol = "redis"\ncommand = {json.dumps(["sh", "-c", server])}\n')
+    check = f"./run-study.sh check {tmp_path}/mine.toml --bin-dir {PROGRAMS} --studies {disk}"
+    command = ["unshare", "--map-root-user", "--mount", "sh", "-c", f"mount -t tmpfs -o size=70m none {disk} && {check}"]
+    done = subprocess.run(command, capture_output=True, text=True, cwd=CHECKOUT, timeout=RUN_SECS_MAX, check=False)
+    assert done.returncode == 2 and "make room there" in done.stderr, done.stdout + done.stderr
+
+
 @pytest.mark.deployments
 @cuts
 @pytest.mark.parametrize(
@@ -94,6 +106,7 @@ def test_a_correct_store_passes(store: str, untried: str | None, shell: UserShel
     said = shell.study("check", named)
     assert (f"Not tried: {untried}." in said) if untried else ("Not tried" not in said), said
     assert "That is no proof" in said
+    assert not list(shell.studies.glob("**/journal-*"))
 
 
 @pytest.mark.deployments

@@ -13,6 +13,7 @@ Exit codes: 0 no bug was found, which is no proof; 1 a bug; 2 the store could no
 
 from __future__ import annotations
 
+import shutil
 import textwrap
 from dataclasses import replace
 
@@ -22,6 +23,7 @@ from bench.launcher.common.flag_words import flag_value
 from bench.launcher.common.terminal import note, say
 from bench.launcher.faults import user_namespace
 from bench.launcher.other_stores.known_stores import STORES
+from bench.launcher.result_files.results import check_logs
 from bench.launcher.study.analysis.report import report
 from bench.launcher.study.check_study import loads, results
 from bench.launcher.study.check_study.loads import Load, Subject
@@ -51,6 +53,8 @@ FOR_CHECK = "--for-check"
 LISTENS_WIDELY = "public addresses"
 # Sentinels must fail over while a member is away.
 DOWN_AFTER_MILLIS = 1000
+# The directory of batchkv's own members, in each run's. Their journals reserve some hundred MiB.
+DATA_DIR = "data"
 NAME_WIDTH, STATUS_WIDTH = 18, 11
 
 
@@ -145,6 +149,8 @@ class Check(Series):
             self._may_fill = results.has_refusals(outcome.summary)
         if load is loads.CONTRACT and not outcome.summary:
             result = replace(result, ends_check=True)
+        if result.status != BUG and (outcome.files / DATA_DIR).is_dir():
+            shutil.rmtree(outcome.files / DATA_DIR)
         if result.status == PASSED and load.remark:
             return replace(result, text=f"{result.text}; {load.remark}")
         if result.status != BUG:
@@ -158,6 +164,8 @@ class Check(Series):
         outcome = self.runner.run(self.folder.path, replace(request, words=[*request.words, FOR_CHECK]))
         if lost := outcome.failure(SshFailed.kind):
             raise SshFailed(lost.get("message") or lost["reason"])
+        # A full disk may have ended the store, or prevented the run.
+        check_logs(self.folder.path)
         return outcome, (self.folder.path / request.name / COMPLAINTS).read_text(encoding="utf-8").strip()
 
     def _warn_of_addresses(self, complaints: str) -> None:
@@ -203,7 +211,7 @@ def _store_words(name: str) -> list[str]:
         sentinels = ["--down-after-ms", str(DOWN_AFTER_MILLIS)] if known and known.has_sentinels else []
         return ["--store", name, *sentinels]
     partitions = ["--partitions", str(known.partitions)] if known.partitions else []
-    return ["--replicas", str(known.members), "--data-dir", "data", *partitions] if known.members > 1 else []
+    return ["--replicas", str(known.members), "--data-dir", DATA_DIR, *partitions] if known.members > 1 else []
 
 
 def _lines(load: Load, result: Result) -> str:
