@@ -457,5 +457,6 @@ def test_redis_replicates_if_nodes_connect_from_other_addresses_than_they_listen
     # A connection to any loopback address comes from 127.0.0.1.
     logins = [line.split()[0] for line in hosts.read_text().splitlines()]
     hosts.write_text("".join(f"{login} 127.0.0.{index + 2}\n" for index, login in enumerate(logins)))
-    done = real.run("--store", "redis-replicated", "--hosts-file", str(hosts), *found.options(), "--no-plots", *SHORT, *BY_COUNT)
+    place = ("--hosts-file", str(hosts), *found.options(), "--server-args", f"-port {adjacent_ports()}")
+    done = real.run("--store", "redis-replicated", *place, "--no-plots", *SHORT, *BY_COUNT)
     assert done.returncode == 0, done.stdout + done.stderr
