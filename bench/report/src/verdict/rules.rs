@@ -58,7 +58,8 @@ pub(super) const RULES: [Rule; 45] = [
     rule("not-linearizable", Fault, Run(answers::not_linearizable),
         "`--check-linearizability`: a recorded history has no valid order"),
     rule("stale-members", Fault, Members(members::stale_members),
-        "with events or `--check-linearizability`: a member's own answer to a get is damaged, or is stale although the store does not allow that"),
+        "with events or `--check-linearizability`: a member's own answer to a get is stale although the store does not allow that, \
+         or is damaged although it cannot be an earlier user's"),
     rule("lost-writes", Fault, Run(answers::lost_writes),
         "`--audit`: a record holds neither its last acknowledged write nor a later one; with `--ack leader`, this is not a fault"),
     rule("wrong-counters", Fault, Run(updates::wrong_counters),
