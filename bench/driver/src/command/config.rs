@@ -231,6 +231,11 @@ impl Config {
         !self.targets.is_empty()
     }
 
+    /// Whether the client chooses among the members of another store.
+    pub(crate) fn chooses_member(&self) -> bool {
+        self.targets.iter().any(Target::chooses_member)
+    }
+
     /// The run's settings for the result files, by the names of the flags.
     pub(crate) fn flags(&self) -> Vec<(&'static str, String)> {
         let connections = match self.connections {

@@ -89,8 +89,7 @@ impl WorkerConnections {
         };
         if config.has_targets() {
             // The relay's hello waits for an election.
-            let has_members = config.targets.iter().any(Target::chooses_member);
-            let election_time = if has_members {
+            let election_time = if config.chooses_member() {
                 FAILOVER_TIME
             } else {
                 Duration::ZERO

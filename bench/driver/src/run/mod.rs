@@ -482,8 +482,7 @@ impl Run {
             }
             Message::Unreadable(text) => {
                 // Members may refuse gets during an election.
-                let has_members = self.config.targets.iter().any(|it| it.chooses_member());
-                self.outcome.has_store_failed |= !has_members;
+                self.outcome.has_store_failed |= !self.config.chooses_member();
                 self.outcome.failures.push(text);
             }
             // Several workers can report the same failure of one server.
