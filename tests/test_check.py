@@ -80,6 +80,21 @@ def test_a_store_that_does_not_start_is_not_checked(shell: UserShell, tmp_path: 
 
 
 @cuts
+def test_a_store_whose_disk_fills_has_no_bug(tmp_path: Path) -> None:
+    (disk := tmp_path / "disk").mkdir()
+    store = description(tmp_path, is_replicated=False)
+    script = (
+        "import pathlib, planted_bugs\n"
+        f"logs, programs = pathlib.Path('{tmp_path}/logs'), pathlib.Path('{PROGRAMS}')\n"
+        f"print(planted_bugs.try_load('long-values', ['--store', '{store}'], 1, logs, programs))"
+    )
+    mounted = f"mount -t tmpfs -o size=5m none {disk} && BATCHKV_TMPDIR={disk} {shlex.join([sys.executable, '-c', script])}"
+    command = ["unshare", "--map-root-user", "--mount", "sh", "-c", mounted]
+    done = subprocess.run(command, capture_output=True, text=True, cwd=CHECKOUT / "tests", timeout=RUN_SECS_MAX, check=False)
+    assert NOT_TRIED in done.stdout and "the disk is full" in done.stdout, done.stdout + done.stderr
+
+
+@cuts
 def test_a_full_disk_ends_the_check_without_a_pass(tmp_path: Path) -> None:
     (disk := tmp_path / "disk").mkdir()
     server = f"head -c 8M /dev/zero >>{disk}/filler && exec {sys.executable} -B {STORES}/single_store.py {{host}} {{dir}}"

@@ -29,7 +29,7 @@ from plots.summary import FIRST_LEADER
 
 # A sentinel needs a file that it can rewrite. $0 is the program, and $1 the file's text.
 START_SENTINEL = 'printf %s "$1" >sentinel.conf && exec "$0" sentinel.conf --sentinel'
-# How long the launcher looks for a leader that the run does not need. After that the client searches, and explains a failure.
+# How long the launcher looks for the leader if no event names it. After that the client searches, and explains a failure.
 LEADER_SECS = 5
 
 

@@ -1,7 +1,7 @@
 //! `batchkv-client run-store`: runs another store's server for the launcher, and gives it what batchkv-server has built in.
 //!
 //! - Each line of the input names a signal for all of the store's processes. At its end they are stopped, and their files removed.
-//!   The line [`CHECK`] is no signal: this process then fails if the store no longer answers.
+//!   The line [`CHECK`] is no signal: this process then fails if the store no longer answers, or if its disk is full.
 //! - The output is the store's own, and lines that end with [`READY`] or [`SUSPENDED`], or begin with [`NOTICE`].
 //! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
 //!   in the output: the launcher gives some codes a meaning.
@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use nix::sys::signal::Signal;
+use nix::sys::statvfs::statvfs;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -40,6 +41,8 @@ const SCRATCH_PREFIX: &str = "batchkv-store-";
 const TOKEN_DIGITS: usize = 16;
 /// As a shell reports SIGKILL.
 const KILLED: u8 = 137;
+/// With fewer free bytes, a write of the store may have failed.
+const FREE_BYTES_MIN: u128 = 1 << 20;
 
 /// Leaves none of the store's processes running.
 pub(crate) async fn run_store(args: &RunStoreArgs) -> ExitCode {
@@ -72,6 +75,19 @@ async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
         ));
     }
     watched
+}
+
+/// A full disk explains a store's failure. It must be seen before the store's files are removed.
+fn check_disk(directory: &Path) -> anyhow::Result<()> {
+    let is_full = statvfs(directory).is_ok_and(|disk| {
+        u128::from(disk.blocks_available()) * u128::from(disk.fragment_size()) < FREE_BYTES_MIN
+    });
+    ensure!(
+        !is_full,
+        "the disk is full under {}: make room there, or set BATCHKV_TMPDIR",
+        directory.display()
+    );
+    Ok(())
 }
 
 /// Whether the directory's name shows that the launcher made it. This process removes no other directory.
@@ -113,6 +129,7 @@ async fn watch(
             // A store that has failed must not pass for one that was stopped.
             biased;
             failure = store.failure() => {
+                check_disk(&args.scratch).with_context(|| format!("{failure:#}"))?;
                 if is_ready {
                     return Err(failure);
                 }
@@ -136,6 +153,7 @@ async fn watch(
             () = signals.next() => Signal::SIGTERM,
             name = input.recv() => match name {
                 Some(name) if name == CHECK => {
+                    check_disk(&args.scratch)?;
                     readiness::check_again(&args.target).await?;
                     continue;
                 }

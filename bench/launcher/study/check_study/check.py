@@ -53,7 +53,7 @@ FOR_CHECK = "--for-check"
 LISTENS_WIDELY = "public addresses"
 # Sentinels must fail over while a member is away.
 DOWN_AFTER_MILLIS = 1000
-# The directory of batchkv's own members, in each run's. Their journals reserve some hundred MiB.
+# The directory of batchkv's own members, in each run's directory. Their journals reserve some hundred MiB.
 DATA_DIR = "data"
 NAME_WIDTH, STATUS_WIDTH = 18, 11
 
@@ -137,8 +137,8 @@ class Check(Series):
         request = self._request(load, round_number)
         has_members = self._subject.members > 1
         outcome, complaints = self._run(request)
-        if has_members and results.may_be_election(outcome):
-            # A broken rule shows at each start, but an election does not.
+        if has_members and results.may_be_election(outcome, complaints):
+            # An election is unlikely to interrupt the contract twice.
             outcome, complaints = self._run(replace(request, name=f"{request.name}-again"))
         self._learn_roles(outcome)
         result = results.judge(outcome, complaints, has_members, self._may_fill)

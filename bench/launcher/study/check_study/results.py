@@ -21,19 +21,24 @@ PASSED, BUG, NOT_TRIED = "passed", "BUG", "not tried"
 FAILED_SHARE_MAX = 0.05
 # After a longer restart, the client may have given up before the store could answer.
 RESTART_SECS_MAX = 10
-# The client and the store's runner begin a broken rule with these words.
+# The client and the store's runner begin the message about a broken rule with these words.
 BROKEN_RULE = "The store must "
 # The runner's words for a server that has not become ready in time.
 NOT_READY = "(ready-secs)"
 # The runner's words for a server that fails one last get, after a client has failed.
 HANGS = "the store hangs"
 STOPPED_ANSWERING = (HANGS, "the store no longer answers")
+# The runner's words for a server that has ended by itself, and for a lack of space for its files.
+ENDED, DISK_FULL = "the store ended", "the disk is full"
 # The kernel holds a killed server's port for a minute, unless the server sets SO_REUSEADDR.
 PORT_TAKEN = "address already in use"
 # The lines of a broken contract that show the store's reply.
 _CAME = re.compile(r"^  came +(.*)", re.MULTILINE)
+# How such a line begins after an error reply, and what it says without a reply.
 _ERROR_REPLIES = ("-", "SERVER_ERROR", "CLIENT_ERROR")
 _NO_REPLIES = ("the end of the connection", "nothing for ", "no connection")
+# An error reply with one of these words names a limit of the store's size.
+_SIZE_LIMIT = re.compile(r'answers "[^"]*(full|\boom|memory|space|capacity|quota|limit|too many)', re.IGNORECASE)
 
 
 @dataclass(frozen=True)
@@ -49,14 +54,17 @@ def judge(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool =
     summary = outcome.summary or {}
     if unsupported := outcome.failure("unsupported"):
         return Result(NOT_TRIED, unsupported["message"])
+    if full := next((line for line in complaints.splitlines() if DISK_FULL in line), None):
+        return Result(NOT_TRIED, full)
     if breach := outcome.failure(CONTRACT):
+        if has_members and ENDED in complaints:
+            return Result(BUG, complaints)
         return Result(NOT_TRIED if _is_refusal(breach["message"], has_members) else BUG, breach["message"])
     if wrong := _wrong_answer(summary):
         return Result(BUG, wrong)
-    # One slow or refused get proves nothing against a server that has served the client to the end.
-    has_stopped_answering = any(words in complaints for words in STOPPED_ANSWERING)
-    has_served_to_end = bool(summary) and not summary.get("has_store_failed")
-    if outcome.has_failed_server and not (has_stopped_answering and has_served_to_end):
+    if outcome.has_failed_server:
+        if _has_only_failed_last_get(summary, complaints):
+            return Result(NOT_TRIED, complaints)
         status = BUG if _has_server_bug(outcome, complaints) else NOT_TRIED
         return Result(status, _with_advice(complaints), ends_check=HANGS in complaints)
     if not summary or outcome.exit_code in (None, UsageError.exit_code):
@@ -69,8 +77,9 @@ def judge(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool =
             return Result(NOT_TRIED, slow)
         if not summary.get("has_store_failed"):
             return Result(NOT_TRIED, failure)
-        # A full store serves no write, and a member that refuses writes gets no gets either.
-        if has_refusals(summary) and (may_fill or not events):
+        # The client chooses a member by a write, so a full store looks as if it had stopped serving.
+        names_limit = _SIZE_LIMIT.search(_reason(summary, "refused", "unknown") or "") or _SIZE_LIMIT.search(failure)
+        if has_refusals(summary) and (may_fill or names_limit or not events):
             return Result(NOT_TRIED, _failed_operations(summary) or failure)
         return Result(BUG, failure, ends_check=not events)
     return _of_whole_run(summary, has_members)
@@ -81,15 +90,17 @@ def has_refusals(summary: Summary) -> bool:
     return bool(summary.get("has_error_replies") or summary.get("errors"))
 
 
-def may_be_election(outcome: Outcome) -> bool:
+def may_be_election(outcome: Outcome, complaints: str) -> bool:
     """Whether a member has broken the contract only as a deposed leader may: by errors, hang-ups or silence."""
+    if ENDED in complaints:
+        return False
     breach = outcome.failure(CONTRACT)
     replies = _CAME.findall(breach["message"]) if breach else []
     return bool(replies) and all(it.startswith(_ERROR_REPLIES) or any(end in it for end in _NO_REPLIES) for it in replies)
 
 
 def _is_refusal(breach: str, has_members: bool) -> bool:
-    """Whether all broken rules got error replies. A member may give those to anything, a single server only to values."""
+    """Whether all broken rules got error replies. That excuses a member for any rule, and a single server for rules on values."""
     replies = _CAME.findall(breach)
     are_errors = bool(replies) and all(reply.startswith(_ERROR_REPLIES) for reply in replies)
     are_of_values = breach.count(BROKEN_RULE) == breach.count(f"{BROKEN_RULE}keep a value ")
@@ -119,13 +130,23 @@ def _wrong_answer(summary: Summary) -> str | None:
     return _reason(summary, *WRONG_ANSWERS)
 
 
+def _has_only_failed_last_get(summary: Summary, complaints: str) -> bool:
+    """One slow or refused get proves nothing against a store that has served the client to the end."""
+    has_stopped_answering = any(words in complaints for words in STOPPED_ANSWERING)
+    has_served_to_end = bool(summary) and not summary.get("has_store_failed")
+    return has_stopped_answering and has_served_to_end and ENDED not in complaints
+
+
 def _has_server_bug(outcome: Outcome, complaints: str) -> bool:
     """Whether a server has crashed or hung after its start, or has broken a rule at its start."""
     if PORT_TAKEN in complaints.lower():
         return False
     of_servers = [it for it in outcome.failures if it["role"] == "server" and it["kind"] != "timeout"]
     after_start = [it for it in of_servers if it["reason"] != "did not start" and " before " not in it["reason"]]
-    return (bool(after_start) and NOT_READY not in complaints) or BROKEN_RULE in complaints
+    if after_start:
+        # A restarted server may be silent while it replays its log.
+        return NOT_READY not in complaints
+    return BROKEN_RULE in complaints
 
 
 def _with_advice(complaints: str) -> str:

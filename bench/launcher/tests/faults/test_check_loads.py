@@ -9,6 +9,7 @@ import pytest
 from bench.launcher.command_line.arguments import parse
 from bench.launcher.faults import events
 from bench.launcher.study.check_study import loads, results
+from bench.launcher.study.check_study.check import Check
 from bench.launcher.study.check_study.loads import Subject
 from bench.launcher.study.check_study.results import BUG, NOT_TRIED, PASSED
 from bench.launcher.study.engine.outcome import Outcome
@@ -80,6 +81,8 @@ def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> 
         ("failed", "server", "ended with exit code 1 before the cluster was complete", "", NOT_TRIED),
         ("failed", "server", "failed", "the store ended with exit code 3", BUG),
         ("failed", "server", "failed", "the store did not answer at it within 30 s (ready-secs)", NOT_TRIED),
+        ("failed", "server", "failed", "within 30 s (ready-secs): The store must reply.\n  came   nothing for 2.4 s", NOT_TRIED),
+        ("failed", "server", "failed", "the disk is full under it\nthe store ended with exit code 1", NOT_TRIED),
         ("failed", "server", "failed", "OSError: [Errno 98] Address already in use", NOT_TRIED),
         ("failed", "server", "did not start", "No module named raft", NOT_TRIED),
         ("failed", "server", "did not start", "The store must answer a get.", BUG),
@@ -97,7 +100,7 @@ def test_refusals_after_a_fault_are_a_bug_unless_the_store_may_be_full(may_fill:
 
 
 @pytest.mark.parametrize(("has_store_failed", "status"), [(False, NOT_TRIED), (True, BUG)])
-def test_a_slow_last_get_is_a_hang_only_if_the_client_has_waited_too(has_store_failed: bool, status: str) -> None:
+def test_a_server_hangs_only_if_the_workload_has_stalled(has_store_failed: bool, status: str) -> None:
     failure = {"kind": "failed", "role": "server", "node": "node0", "reason": "failed"}
     summary = SOUND | {"findings": found("failed"), "has_store_failed": has_store_failed}
     result = results.judge(Outcome(1, Path(), [failure], summary), "the store hangs: it did not answer", False)
@@ -108,6 +111,31 @@ def test_a_slow_last_get_is_a_hang_only_if_the_client_has_waited_too(has_store_f
     ("came", "may_be"),
     [("-READONLY", True), ("+OK, then the end of the connection", True), ("nothing for 2.0 s", True), ("$1", False)],
 )
-def test_an_election_explains_no_wrong_answer(came: str, may_be: bool) -> None:
+def test_only_errors_hang_ups_and_silence_may_be_an_election(came: str, may_be: bool) -> None:
     failure = {"kind": "contract", "role": "client", "message": f"The store must answer.\n  came   {came}"}
-    assert results.may_be_election(Outcome(1, Path(), [failure], None)) == may_be
+    assert results.may_be_election(Outcome(1, Path(), [failure], None), "") == may_be
+
+
+@pytest.mark.parametrize(("reply", "status"), [("ERR the store is full", NOT_TRIED), ("OOM", NOT_TRIED), ("ERR no leader", BUG)])
+def test_members_may_first_become_full_in_a_load_with_faults(reply: str, status: str) -> None:
+    findings = [*found("failed"), {"rule": "unknown", "reason": f'(seen: it answers "{reply}")'}]
+    summary = SOUND | {"findings": findings, "has_store_failed": True, "has_error_replies": True, "events": [restart(1)]}
+    assert results.judge(Outcome(1, Path(), [], summary), "", True).status == status
+
+
+@pytest.mark.parametrize(("other_member", "status"), [("", NOT_TRIED), ("the store ended with exit code 3", BUG)])
+def test_a_store_with_a_silent_member_does_not_pass(other_member: str, status: str) -> None:
+    failure = {"kind": "failed", "role": "server", "node": "node0", "reason": "failed"}
+    summary = SOUND | {"findings": found("unknown"), "failed_share": 0.01}
+    assert results.judge(Outcome(1, Path(), [failure], summary), f"the store hangs\n{other_member}", True).status == status
+
+
+@pytest.mark.parametrize(("complaints", "status"), [("", PASSED), ("the store ended with exit code 3", BUG)])
+def test_a_load_runs_again_after_a_hang_up_unless_a_member_has_crashed(
+    complaints: str, status: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    failure = {"kind": "contract", "role": "client", "message": "The store must answer.\n  came   the end of the connection"}
+    runs = iter([(Outcome(1, Path("absent"), [failure], None), complaints), (Outcome(0, Path("absent"), [], SOUND), "")])
+    check = Check(["etcd-replicated"])
+    monkeypatch.setattr(check, "_run", lambda _: next(runs))
+    assert check._try(loads.CONTRACT, 1).status == status
