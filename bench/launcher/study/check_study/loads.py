@@ -33,6 +33,7 @@ class Subject:
     cut_obstacle: str | None = None  # why its links cannot be cut
     protocol: str = ""  # of another store
     has_deletes: bool = False
+    refuses_lengths: bool = False  # those of CHANGING_LENGTHS
 
     @property
     def minority(self) -> int:
@@ -60,13 +61,14 @@ class Load:
 
 CONTRACT = Load("contract", "--workload A --records 64 --tasks 2 --connections 2 --batch-size 32", 2)
 GROWTH = Load("growth", "--mix read=0.3,insert=0.7 --records 64 --tasks 8 --connections 8 --batch-size 16 --operations 300k", 5)
+CHANGING_LENGTHS = Load("changing-lengths", f"--workload A --records 8 --value-bytes 24..1000 {RACING}", 3)
 DELETES = Load("deletes", f"--mix read=0.5,update=0.3,delete=0.2 --records 16 {RACING}", 3)
 WITHOUT_FAULTS = (
     CONTRACT,
     Load("races", f"--workload A --records 4 {RACING}", 4),
     GROWTH,
     Load("long-keys", f"--workload A --records 64 --keys user --key-prefix {KEY_PREFIX} {RACING}", 2),
-    Load("changing-lengths", f"--workload A --records 8 --value-bytes 24..1000 {RACING}", 3),
+    CHANGING_LENGTHS,
     Load("long-values", f"--workload A --records 8 --value-bytes 24..100000 {RACING}", 2),
     DELETES,
 )  # fmt: skip
@@ -80,7 +82,8 @@ def loads(subject: Subject) -> list[Load]:
         found += _of_minority(subject)
     obstacle = None if subject.is_durable else "only a store with durable = true is restarted"
     mix = "read=0.5,update=0.3,delete=0.2" if subject.has_deletes else "read=0.5,update=0.5"
-    under_load = f"--mix {mix} --records 16 --value-bytes 24..1000 --rate 5000 {RACING}"
+    lengths = "" if subject.refuses_lengths else "--value-bytes 24..1000"
+    under_load = f"--mix {mix} --records 16 {lengths} --rate 5000 {RACING}"
     return [
         *found,
         _kill_all("kill-all-idle", NEARLY_IDLE, subject.members, obstacle),

@@ -167,7 +167,7 @@ def _missed_event(events: Sequence[dict[str, Any]]) -> str | None:
 def _slow_restart(events: Sequence[dict[str, Any]]) -> str | None:
     restarts = [event for event in events if event["action"] == "restart" and event["took"]]
     secs = max((event["end_secs"] - event["begin_secs"] for event in restarts), default=0)
-    return f"a restart took {secs:.0f} s, which is too long for this load" if secs > RESTART_SECS_MAX else None
+    return f"a restart took {secs:.0f} s, and this load allows {RESTART_SECS_MAX} s" if secs > RESTART_SECS_MAX else None
 
 
 def _of_whole_run(summary: Summary, has_members: bool) -> Result:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.launcher.command_line.arguments import parse
+from bench.launcher.common.errors import UsageError
 from bench.launcher.faults import events
 from bench.launcher.study.check_study import loads, results
 from bench.launcher.study.check_study.check import Check
@@ -139,3 +140,19 @@ def test_a_load_runs_again_after_a_hang_up_unless_a_member_has_crashed(
     check = Check(["etcd-replicated"])
     monkeypatch.setattr(check, "_run", lambda _: next(runs))
     assert check._try(loads.CONTRACT, 1).status == status
+
+
+def test_a_server_that_never_returns_from_a_restart_prevents_a_pass() -> None:
+    check = Check(["etcd-replicated"])
+    unready = results.Result(NOT_TRIED, "the store did not answer within 30 s (ready-secs)")
+    check._results = [(loads.CONTRACT, results.Result(PASSED, "")), (loads.DELETES, results.Result(NOT_TRIED, "no deletes"))]
+    assert check.sum_up() == 0
+    check._results.append((loads.GROWTH, unready))
+    with pytest.raises(UsageError, match="did not become ready"):
+        check.sum_up()
+
+
+@pytest.mark.parametrize("refuses_lengths", [False, True])
+def test_a_store_is_killed_under_values_that_it_takes(refuses_lengths: bool) -> None:
+    busy = loads.loads(Subject(1, is_durable=True, refuses_lengths=refuses_lengths))[-1]
+    assert ("24..1000" in busy.words) != refuses_lengths

@@ -39,7 +39,9 @@ pub(super) fn describe(spec: &Spec, run: u16, record: u64, value: &[u8]) -> Stri
     };
     let later = value[at..].iter().zip(&due[at..]);
     let matching = later.clone().filter(|(came, due)| came == due).count();
-    let kind = if matching as f64 > MATCHING_SHARE_MAX * later.count() as f64 {
+    let kind = if at + 1 == came_bytes {
+        "it is the last one"
+    } else if matching as f64 > MATCHING_SHARE_MAX * later.count() as f64 {
         "much of the rest is correct, so bytes were changed"
     } else if at < format.stamped_bytes_min() {
         "the rest differs too, as in another key's value"
@@ -102,6 +104,8 @@ mod tests {
             let torn = [&good[..64], &written(&spec, 7, stamp(2))[64..]].concat();
             let mut changed = good.clone();
             changed[40] ^= 1;
+            let mut changed_end = good.clone();
+            changed_end[127] ^= 1;
             for (value, words) in [
                 (
                     &good[..100],
@@ -120,6 +124,7 @@ mod tests {
                     ["128 bytes came", "another key's value"],
                 ),
                 (&changed, ["at offset 40", "bytes were changed"]),
+                (&changed_end, ["at offset 127", "it is the last one"]),
                 (
                     b"hello",
                     [
