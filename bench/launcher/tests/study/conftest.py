@@ -15,15 +15,10 @@ from bench.launcher.study.engine.execution import Execution
 from bench.launcher.study.engine.runner import Runner
 
 
-@pytest.fixture(autouse=True)
-def called_from(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A study would otherwise set this variable, and the launchers of later tests would inherit it."""
-    monkeypatch.setenv("BATCHKV_CALLED_FROM", str(tmp_path))
-
-
 @pytest.fixture
 def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> MockRuns:
     mock = MockRuns(tmp_path / "studies", tmp_path)
+    monkeypatch.setenv("BATCHKV_CALLED_FROM", str(tmp_path))
     monkeypatch.setattr(Execution, "execute", lambda execution, _: mock.execute(execution))
     monkeypatch.setattr(Runner, "check", lambda _, request: flags.client_settings(parse(request.words)))
     monkeypatch.setattr(queries, "takes", lambda *_: True)
