@@ -79,19 +79,40 @@ def test_a_store_that_does_not_start_is_not_checked(shell: UserShell, tmp_path: 
     assert "AssertionError: no-such-variant" in shell.study("check", store, codes=(2,))
 
 
-@cuts
-def test_a_store_whose_disk_fills_has_no_bug(tmp_path: Path) -> None:
+def try_on_own_disk(mount_flags: str, load: str, store: Path, members: int, tmp_path: Path) -> str:
+    """The printed result of a load whose {dir} is on a new file system."""
     (disk := tmp_path / "disk").mkdir()
-    store = description(tmp_path, is_replicated=False)
     script = (
         "import pathlib, planted_bugs\n"
         f"logs, programs = pathlib.Path('{tmp_path}/logs'), pathlib.Path('{PROGRAMS}')\n"
-        f"print(planted_bugs.try_load('long-values', ['--store', '{store}'], 1, logs, programs))"
+        f"print(planted_bugs.try_load('{load}', ['--store', '{store}'], {members}, logs, programs))"
     )
-    mounted = f"mount -t tmpfs -o size=5m none {disk} && BATCHKV_TMPDIR={disk} {shlex.join([sys.executable, '-c', script])}"
+    mounted = f"mount {mount_flags} none {disk} && BATCHKV_TMPDIR={disk} {shlex.join([sys.executable, '-c', script])}"
     command = ["unshare", "--map-root-user", "--mount", "sh", "-c", mounted]
     done = subprocess.run(command, capture_output=True, text=True, cwd=CHECKOUT / "tests", timeout=RUN_SECS_MAX, check=False)
-    assert NOT_TRIED in done.stdout and "the disk is full" in done.stdout, done.stdout + done.stderr
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@cuts
+def test_a_store_whose_disk_fills_has_no_bug(tmp_path: Path) -> None:
+    said = try_on_own_disk("-t tmpfs -o size=5m", "long-values", description(tmp_path, is_replicated=False), 1, tmp_path)
+    assert NOT_TRIED in said and "the disk is full" in said, said
+
+
+@cuts
+def test_the_full_disk_of_members_is_seen_though_none_of_them_ends(tmp_path: Path) -> None:
+    store = description(tmp_path, is_replicated=True, variant="refuses-many-records")
+    # So small a disk counts as full even while it is empty. The members write nothing to it.
+    said = try_on_own_disk("-t tmpfs -o size=512k", "growth", store, 3, tmp_path)
+    assert NOT_TRIED in said and "the disk is full" in said, said
+
+
+@cuts
+def test_a_file_system_without_a_size_excuses_no_crash(tmp_path: Path) -> None:
+    store = description(tmp_path, is_replicated=False, variant="crash-when-large")
+    said = try_on_own_disk("-t ramfs", "growth", store, 1, tmp_path)
+    assert BUG in said and "exit code 3" in said, said
 
 
 @cuts

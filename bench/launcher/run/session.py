@@ -70,7 +70,7 @@ class Session:
             self._runner.finish(give_up=True)
             self._supervisor.stop_all()
             self._record.exit_codes.update(self._supervisor.exit_codes())
-            for fault in self._supervisor.log_faults():
+            for fault in (*self._supervisor.log_faults(), *self._supervisor.full_disks()):
                 warn(fault)
             self._keep_events()
 

@@ -110,6 +110,7 @@ class _Running:
         self.log = _Log(log)
         self.tail: deque[str] = deque(maxlen=TAIL_LINES)
         self.crash: str | None = None  # the first line of another store's crash
+        self.full_disk: str | None = None  # the runner's message about another store's full disk
         self.failure: dict[str, str] | None = None  # the data that our own programs print when they fail
         self.runs_store = program.runs_store
         self.exit_code: int | None = None
@@ -177,6 +178,10 @@ class _Running:
             self._events.put(Line(self.node, READY))
             return
         text = _text(raw)
+        # The runner shares its output with the store, whose last line may be unfinished.
+        if (notice := text.partition(scripts.STORE_NOTICE)[2]).startswith(scripts.STORE_DISK_FULL):
+            self.full_disk = notice
+            return
         self.tail.append(text)
         if not self.crash and CRASH.match(text):
             self.crash = text
@@ -227,6 +232,8 @@ class Supervisor:
         # Unlike `Queue`, it holds no lock that an interrupt could leave locked.
         self._events: queue.SimpleQueue[Line | Exit] = queue.SimpleQueue()
         self._running: dict[Node, _Running] = {}
+        # Also the programs that a restart has replaced.
+        self._started: list[_Running] = []
 
     def start(self, shell: Shell, program: Program) -> None:
         """Starts a program. Its output goes to kvsserver-nodeK.log or kvsclient-nodeK.log; for later programs of the
@@ -238,6 +245,7 @@ class Supervisor:
         try:
             with postponed():
                 self._running[node] = _Running(shell, program, log, self._events)
+                self._started.append(self._running[node])
         except (OSError, RuntimeError) as error:  # no process, no thread
             said = reason(error) if isinstance(error, OSError) else error
             raise LaunchError(f"{node.label} cannot be started: {said}") from None
@@ -338,6 +346,10 @@ class Supervisor:
         """A sentence for each incomplete log."""
         logs = [running.log for running in self._running.values()]
         return [f"{log.path} is incomplete: {log.fault.strerror}" for log in logs if log.fault]
+
+    def full_disks(self) -> list[str]:
+        """A sentence for each server of another store that has stopped on a full disk, also before a restart."""
+        return list(dict.fromkeys(f"{it.node.label}: {it.full_disk}" for it in self._started if it.full_disk))
 
     def stop(self, nodes: list[Node]) -> dict[Node, int | None]:
         """Ends programs in order and returns their exit codes; None if one had to be killed."""

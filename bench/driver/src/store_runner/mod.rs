@@ -1,7 +1,7 @@
 //! `batchkv-client run-store`: runs another store's server for the launcher, and gives it what batchkv-server has built in.
 //!
 //! - Each line of the input names a signal for all of the store's processes. At its end they are stopped, and their files removed.
-//!   The line [`CHECK`] is no signal: this process then fails if the store no longer answers, or if its disk is full.
+//!   The line [`CHECK`] is no signal: this process then fails if the store no longer answers.
 //! - The output is the store's own, and lines that end with [`READY`] or [`SUSPENDED`], or begin with [`NOTICE`].
 //! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
 //!   in the output: the launcher gives some codes a meaning.
@@ -36,6 +36,7 @@ const READY: &str = "batchkv-answer ready";
 const SUSPENDED: &str = "batchkv-answer suspended";
 const NOTICE: &str = "batchkv notice: ";
 const CHECK: &str = "CHECK";
+const DISK_FULL: &str = "the disk is full";
 /// The names of the launcher's directories begin with this prefix and a random hexadecimal token.
 const SCRATCH_PREFIX: &str = "batchkv-store-";
 const TOKEN_DIGITS: usize = 16;
@@ -65,6 +66,13 @@ async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
     batchkv_cli::open_file_limit::raise_limit();
     let mut store = StoreProcesses::start(&args.command)?;
     let watched = watch(args, &mut store, &mut resources, &mut signals, &mut input).await;
+    // A full disk may explain the store's failures. The check precedes the stop, which may free space.
+    if is_disk_full(&args.scratch) {
+        notify(&format!(
+            "{DISK_FULL} under {}: make room there, or set BATCHKV_TMPDIR",
+            args.scratch.display()
+        ));
+    }
     store.stop().await?;
     if input.is_closed()
         && let Err(error) = fs::remove_dir_all(&args.scratch)
@@ -77,17 +85,12 @@ async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
     watched
 }
 
-/// A full disk explains a store's failure. It must be seen before the store's files are removed.
-fn check_disk(directory: &Path) -> anyhow::Result<()> {
-    let is_full = statvfs(directory).is_ok_and(|disk| {
-        u128::from(disk.blocks_available()) * u128::from(disk.fragment_size()) < FREE_BYTES_MIN
-    });
-    ensure!(
-        !is_full,
-        "the disk is full under {}: make room there, or set BATCHKV_TMPDIR",
-        directory.display()
-    );
-    Ok(())
+/// A file system without a size, such as ramfs, reports no free blocks and is never full.
+fn is_disk_full(directory: &Path) -> bool {
+    statvfs(directory).is_ok_and(|disk| {
+        let free_bytes = u128::from(disk.blocks_available()) * u128::from(disk.fragment_size());
+        disk.blocks() > 0 && free_bytes < FREE_BYTES_MIN
+    })
 }
 
 /// Whether the directory's name shows that the launcher made it. This process removes no other directory.
@@ -129,7 +132,6 @@ async fn watch(
             // A store that has failed must not pass for one that was stopped.
             biased;
             failure = store.failure() => {
-                check_disk(&args.scratch).with_context(|| format!("{failure:#}"))?;
                 if is_ready {
                     return Err(failure);
                 }
@@ -153,7 +155,6 @@ async fn watch(
             () = signals.next() => Signal::SIGTERM,
             name = input.recv() => match name {
                 Some(name) if name == CHECK => {
-                    check_disk(&args.scratch)?;
                     readiness::check_again(&args.target).await?;
                     continue;
                 }

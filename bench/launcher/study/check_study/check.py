@@ -31,6 +31,7 @@ from bench.launcher.study.check_study.results import BUG, NOT_TRIED, PASSED, Res
 from bench.launcher.study.engine.outcome import COMPLAINTS, Outcome
 from bench.launcher.study.engine.runner import Request
 from bench.launcher.study.engine.series import Series
+from bench.launcher.supervision.supervisor import CONTRACT
 from plots.summary import FIRST_LEADER
 from plots.units import many
 
@@ -145,8 +146,9 @@ class Check(Series):
         self._warn_of_addresses(complaints)
         if load is loads.DELETES and result.status == PASSED:
             self._subject = replace(self._subject, has_deletes=True)
-        if load is loads.CHANGING_LENGTHS and result.status == NOT_TRIED:
-            self._subject = replace(self._subject, refuses_lengths=True)
+        if load is loads.CHANGING_LENGTHS:
+            has_refused = bool(outcome.failure(CONTRACT)) or results.has_refusals(outcome.summary or {})
+            self._subject = replace(self._subject, refuses_lengths=result.status == NOT_TRIED and has_refused)
         if load is loads.GROWTH and result.status == NOT_TRIED and outcome.summary:
             self._may_fill = results.has_refusals(outcome.summary)
         if load is loads.CONTRACT and not outcome.summary:
@@ -196,8 +198,9 @@ class Check(Series):
             return 1
         if not passed:
             raise UsageError("the store could not be checked: see above")
-        if any(result.status == NOT_TRIED and results.NOT_READY in result.text for _, result in self._results):
-            raise UsageError("a server did not become ready: it hangs at its start, or needs a larger ready-secs")
+        for _, result in self._results:
+            if result.inconclusive_reason:
+                raise UsageError(result.inconclusive_reason)
         limits = "short runs miss rare bugs" + (", and a kill is no loss of power" if self._subject.is_durable else "")
         say(f"No bug was found in {many(len(passed), 'load')}. That is no proof: {limits}.")
         return 0

@@ -33,7 +33,7 @@ class Subject:
     cut_obstacle: str | None = None  # why its links cannot be cut
     protocol: str = ""  # of another store
     has_deletes: bool = False
-    refuses_lengths: bool = False  # those of CHANGING_LENGTHS
+    refuses_lengths: bool = False  # whether it has refused values of the load CHANGING_LENGTHS
 
     @property
     def minority(self) -> int:
@@ -84,10 +84,11 @@ def loads(subject: Subject) -> list[Load]:
     mix = "read=0.5,update=0.3,delete=0.2" if subject.has_deletes else "read=0.5,update=0.5"
     lengths = "" if subject.refuses_lengths else "--value-bytes 24..1000"
     under_load = f"--mix {mix} --records 16 {lengths} --rate 5000 {RACING}"
+    remark = "all values had one length, because the store refuses others" if subject.refuses_lengths else ""
     return [
         *found,
         _kill_all("kill-all-idle", NEARLY_IDLE, subject.members, obstacle),
-        _kill_all("kill-all-busy", under_load, subject.members, obstacle),
+        replace(_kill_all("kill-all-busy", under_load, subject.members, obstacle), remark=remark),
     ]
 
 

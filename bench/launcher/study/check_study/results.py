@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from bench.launcher.common.errors import UsageError
+from bench.launcher.machines.scripts import STORE_DISK_FULL
 from bench.launcher.study.engine.outcome import Outcome
 from bench.launcher.supervision.supervisor import CONTRACT
 from plots import violation_text
@@ -28,17 +29,24 @@ NOT_READY = "(ready-secs)"
 # The runner's words for a server that fails one last get, after a client has failed.
 HANGS = "the store hangs"
 STOPPED_ANSWERING = (HANGS, "the store no longer answers")
-# The runner's words for a server that has ended by itself, and for a lack of space for its files.
-ENDED, DISK_FULL = "the store ended", "the disk is full"
+# The runner's words for a server that has ended by itself.
+ENDED = "the store ended"
 # The kernel holds a killed server's port for a minute, unless the server sets SO_REUSEADDR.
 PORT_TAKEN = "address already in use"
 # The lines of a broken contract that show the store's reply.
 _CAME = re.compile(r"^  came +(.*)", re.MULTILINE)
-# How such a line begins after an error reply, and what it says without a reply.
+# An error reply begins with one of these marks.
 _ERROR_REPLIES = ("-", "SERVER_ERROR", "CLIENT_ERROR")
+# The client writes these words in place of a missing reply.
 _NO_REPLIES = ("the end of the connection", "nothing for ", "no connection")
-# An error reply with one of these words names a limit of the store's size.
-_SIZE_LIMIT = re.compile(r'answers "[^"]*(full|\boom|memory|space|capacity|quota|limit|too many)', re.IGNORECASE)
+# The text of an error reply in the client's messages.
+_QUOTED_REPLY = re.compile(r'answers "([^"]*)')
+# With one of these words an error reply says that the store is full.
+_SHORTAGE = re.compile(r"full|\boom|memory|space|nospc|room|capacity|quota|limit|too many|max\w* ?(keys|records|entries|size)")
+# These phrases contain such a word, but say nothing about the store's size.
+_NO_SHORTAGE = re.compile(
+    r"^loading.*|fully|namespace|queue (is )?full|(time|retry|rate) limit|too many (retries|attempts|redirects|clients)"
+)
 
 
 @dataclass(frozen=True)
@@ -47,42 +55,69 @@ class Result:
     text: str
     # Whether each further load would fail in the same way, or wait as long.
     ends_check: bool = False
+    # If set, the check must not end with a pass: the load may have hidden a bug, and the user can remove the cause.
+    inconclusive_reason: str | None = None
 
 
 def judge(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool = False) -> Result:
     """`complaints` are the launcher's error messages. `may_fill`: the store has refused inserts in an earlier load."""
-    summary = outcome.summary or {}
     if unsupported := outcome.failure("unsupported"):
         return Result(NOT_TRIED, unsupported["message"])
-    if full := next((line for line in complaints.splitlines() if DISK_FULL in line), None):
-        return Result(NOT_TRIED, full)
+    full_disk = next((line for line in complaints.splitlines() if STORE_DISK_FULL in line), None)
+    if wrong := _wrong_answer(outcome.summary or {}):
+        return Result(BUG, f"{wrong}\n{full_disk}" if full_disk else wrong)
+    result = _of_service(outcome, complaints, has_members, may_fill)
+    if full_disk and result.status != PASSED:
+        return Result(NOT_TRIED, full_disk, inconclusive_reason="the store's disk was full: see above")
+    return result
+
+
+def _of_service(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool) -> Result:
+    """Judges whether the store has kept the contract, and has served to the end."""
     if breach := outcome.failure(CONTRACT):
         if has_members and ENDED in complaints:
-            return Result(BUG, complaints)
+            return Result(NOT_TRIED if _is_port_taken(complaints) else BUG, _with_advice(complaints))
         return Result(NOT_TRIED if _is_refusal(breach["message"], has_members) else BUG, breach["message"])
-    if wrong := _wrong_answer(summary):
-        return Result(BUG, wrong)
-    if outcome.has_failed_server:
-        if _has_only_failed_last_get(summary, complaints):
-            return Result(NOT_TRIED, complaints)
-        status = BUG if _has_server_bug(outcome, complaints) else NOT_TRIED
-        return Result(status, _with_advice(complaints), ends_check=HANGS in complaints)
+    summary = outcome.summary or {}
+    if outcome.has_failed_server and not _has_served_until_last_get(summary, complaints):
+        return _of_failed_server(outcome, complaints)
     if not summary or outcome.exit_code in (None, UsageError.exit_code):
         return Result(NOT_TRIED, outcome.reason)
-    events = summary.get("events", ())
-    if missed := _missed_event(events):
+    if missed := _missed_event(summary.get("events", ())):
         return Result(NOT_TRIED, missed)
     if failure := _reason(summary, "failed"):
-        if slow := _slow_restart(events):
-            return Result(NOT_TRIED, slow)
-        if not summary.get("has_store_failed"):
-            return Result(NOT_TRIED, failure)
-        # The client chooses a member by a write, so a full store looks as if it had stopped serving.
-        names_limit = _SIZE_LIMIT.search(_reason(summary, "refused", "unknown") or "") or _SIZE_LIMIT.search(failure)
-        if has_refusals(summary) and (may_fill or names_limit or not events):
-            return Result(NOT_TRIED, _failed_operations(summary) or failure)
-        return Result(BUG, failure, ends_check=not events)
-    return _of_whole_run(summary, has_members)
+        return _of_failed_client(summary, failure, may_fill)
+    result = _of_whole_run(summary, has_members)
+    if outcome.has_failed_server and result.status != BUG:
+        return Result(NOT_TRIED, complaints)
+    return result
+
+
+def _of_failed_server(outcome: Outcome, complaints: str) -> Result:
+    text = _with_advice(complaints)
+    ends_check = HANGS in complaints
+    if _has_server_bug(outcome, complaints):
+        return Result(BUG, text, ends_check)
+    unready = "a server did not become ready: it hangs at its start, or needs a larger ready-secs"
+    return Result(NOT_TRIED, text, ends_check, unready if NOT_READY in complaints else None)
+
+
+def _of_failed_client(summary: Summary, failure: str, may_fill: bool) -> Result:
+    events = summary.get("events", ())
+    if slow := _slow_restart(events):
+        return Result(NOT_TRIED, slow)
+    if not summary.get("has_store_failed"):
+        return Result(NOT_TRIED, failure)
+    # After a fault the client waits until the store acknowledges a write. A full store never does, though it has recovered.
+    messages = f"{_reason(summary, 'refused', 'unknown')}\n{failure}"
+    if has_refusals(summary) and (may_fill or _says_it_is_full(messages) or not events):
+        return Result(NOT_TRIED, _failed_operations(summary) or failure)
+    return Result(BUG, failure, ends_check=not events)
+
+
+def _says_it_is_full(messages: str) -> bool:
+    replies = _QUOTED_REPLY.findall(messages.lower().replace("_", " "))
+    return any(_SHORTAGE.search(_NO_SHORTAGE.sub("", reply)) for reply in replies)
 
 
 def has_refusals(summary: Summary) -> bool:
@@ -130,7 +165,7 @@ def _wrong_answer(summary: Summary) -> str | None:
     return _reason(summary, *WRONG_ANSWERS)
 
 
-def _has_only_failed_last_get(summary: Summary, complaints: str) -> bool:
+def _has_served_until_last_get(summary: Summary, complaints: str) -> bool:
     """One slow or refused get proves nothing against a store that has served the client to the end."""
     has_stopped_answering = any(words in complaints for words in STOPPED_ANSWERING)
     has_served_to_end = bool(summary) and not summary.get("has_store_failed")
@@ -139,19 +174,23 @@ def _has_only_failed_last_get(summary: Summary, complaints: str) -> bool:
 
 def _has_server_bug(outcome: Outcome, complaints: str) -> bool:
     """Whether a server has crashed or hung after its start, or has broken a rule at its start."""
-    if PORT_TAKEN in complaints.lower():
+    if _is_port_taken(complaints):
         return False
     of_servers = [it for it in outcome.failures if it["role"] == "server" and it["kind"] != "timeout"]
     after_start = [it for it in of_servers if it["reason"] != "did not start" and " before " not in it["reason"]]
     if after_start:
         # A restarted server may be silent while it replays its log.
-        return NOT_READY not in complaints
+        return ENDED in complaints or NOT_READY not in complaints
     return BROKEN_RULE in complaints
+
+
+def _is_port_taken(complaints: str) -> bool:
+    return PORT_TAKEN in complaints.lower()
 
 
 def _with_advice(complaints: str) -> str:
     advice = "A restarted server finds its port taken, unless it sets SO_REUSEADDR."
-    return f"{complaints}\n{advice}" if PORT_TAKEN in complaints.lower() else complaints
+    return f"{complaints}\n{advice}" if _is_port_taken(complaints) else complaints
 
 
 def _missed_event(events: Sequence[dict[str, Any]]) -> str | None:

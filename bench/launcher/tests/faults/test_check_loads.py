@@ -16,6 +16,7 @@ from bench.launcher.study.check_study.results import BUG, NOT_TRIED, PASSED
 from bench.launcher.study.engine.outcome import Outcome
 
 SOUND = {"verified": 9, "audit": {"acknowledged": 5}, "errors": 0, "unknown_ops": 0, "findings": []}
+FAILED_SERVER = {"kind": "failed", "role": "server", "node": "node0", "reason": "failed"}
 
 
 @pytest.mark.parametrize("members", [1, 2, 3, 4, 5, 7])
@@ -84,6 +85,7 @@ def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> 
         ("failed", "server", "failed", "the store did not answer at it within 30 s (ready-secs)", NOT_TRIED),
         ("failed", "server", "failed", "within 30 s (ready-secs): The store must reply.\n  came   nothing for 2.4 s", NOT_TRIED),
         ("failed", "server", "failed", "the disk is full under it\nthe store ended with exit code 1", NOT_TRIED),
+        ("failed", "server", "failed", "no answer within 30 s (ready-secs)\nthe store ended with exit code 3", BUG),
         ("failed", "server", "failed", "OSError: [Errno 98] Address already in use", NOT_TRIED),
         ("failed", "server", "did not start", "No module named raft", NOT_TRIED),
         ("failed", "server", "did not start", "The store must answer a get.", BUG),
@@ -102,9 +104,8 @@ def test_refusals_after_a_fault_are_a_bug_unless_the_store_may_be_full(may_fill:
 
 @pytest.mark.parametrize(("has_store_failed", "status"), [(False, NOT_TRIED), (True, BUG)])
 def test_a_server_hangs_only_if_the_workload_has_stalled(has_store_failed: bool, status: str) -> None:
-    failure = {"kind": "failed", "role": "server", "node": "node0", "reason": "failed"}
     summary = SOUND | {"findings": found("failed"), "has_store_failed": has_store_failed}
-    result = results.judge(Outcome(1, Path(), [failure], summary), "the store hangs: it did not answer", False)
+    result = results.judge(Outcome(1, Path(), [FAILED_SERVER], summary), "the store hangs: it did not answer", False)
     assert (result.status, result.ends_check) == (status, has_store_failed)
 
 
@@ -117,18 +118,56 @@ def test_only_errors_hang_ups_and_silence_may_be_an_election(came: str, may_be: 
     assert results.may_be_election(Outcome(1, Path(), [failure], None), "") == may_be
 
 
-@pytest.mark.parametrize(("reply", "status"), [("ERR the store is full", NOT_TRIED), ("OOM", NOT_TRIED), ("ERR no leader", BUG)])
-def test_members_may_first_become_full_in_a_load_with_faults(reply: str, status: str) -> None:
+FULL = (
+    "ERR the store is full",
+    "ERR StoreFull",
+    "OOM",
+    "ERR_NO_SPACE",
+    "ERR not enough memory",
+    "ERR no room left",
+    "ERR max keys reached",
+    "ERR limit reached",
+    "ERR OutOfSpace",
+    "ENOSPC",
+    "ERR log full, compaction pending",
+)
+NOT_FULL = (
+    "ERR no leader",
+    "ERR time limit exceeded",
+    "ERR too many retries",
+    "ERR max attempts reached",
+    "ERR log not fully replayed",
+    "ERR proposal queue full",
+    "ERR unknown namespace",
+    "LOADING Redis is loading the dataset in memory",
+)
+
+
+@pytest.mark.parametrize("reply", [*FULL, *NOT_FULL])
+def test_a_store_may_refuse_writes_after_a_fault_if_it_says_that_it_is_full(reply: str) -> None:
     findings = [*found("failed"), {"rule": "unknown", "reason": f'(seen: it answers "{reply}")'}]
     summary = SOUND | {"findings": findings, "has_store_failed": True, "has_error_replies": True, "events": [restart(1)]}
-    assert results.judge(Outcome(1, Path(), [], summary), "", True).status == status
+    assert results.judge(Outcome(1, Path(), [], summary), "", True).status == (NOT_TRIED if reply in FULL else BUG)
 
 
-@pytest.mark.parametrize(("other_member", "status"), [("", NOT_TRIED), ("the store ended with exit code 3", BUG)])
-def test_a_store_with_a_silent_member_does_not_pass(other_member: str, status: str) -> None:
-    failure = {"kind": "failed", "role": "server", "node": "node0", "reason": "failed"}
-    summary = SOUND | {"findings": found("unknown"), "failed_share": 0.01}
-    assert results.judge(Outcome(1, Path(), [failure], summary), f"the store hangs\n{other_member}", True).status == status
+@pytest.mark.parametrize(("has_hang_ups", "status"), [(False, NOT_TRIED), (True, BUG)])
+def test_after_a_failed_last_get_a_load_is_not_tried_but_a_hang_up_stays_a_bug(has_hang_ups: bool, status: str) -> None:
+    summary = SOUND | ({"findings": found("unknown"), "has_hang_ups": True} if has_hang_ups else {})
+    assert results.judge(Outcome(1, Path(), [FAILED_SERVER], summary), "the store hangs", False).status == status
+
+
+@pytest.mark.parametrize(
+    ("changes", "status"),
+    [({}, PASSED), ({"findings": found("failed"), "has_store_failed": True}, NOT_TRIED), ({"findings": found("lost-writes")}, BUG)],
+)
+def test_a_full_disk_excuses_failures_but_no_lost_write(changes: dict, status: str) -> None:
+    assert results.judge(Outcome(1, Path(), [], SOUND | changes), "the disk is full under it", True).status == status
+
+
+def test_a_member_whose_port_is_taken_has_broken_no_rule() -> None:
+    breach = {"kind": "contract", "role": "client", "message": "The store must answer.\n  came   the end of the connection"}
+    complaints = "OSError: Address already in use\nthe store ended with exit code 1"
+    assert results.judge(Outcome(1, Path(), [FAILED_SERVER, breach], None), complaints, True).status == NOT_TRIED
 
 
 @pytest.mark.parametrize(("complaints", "status"), [("", PASSED), ("the store ended with exit code 3", BUG)])
@@ -142,17 +181,24 @@ def test_a_load_runs_again_after_a_hang_up_unless_a_member_has_crashed(
     assert check._try(loads.CONTRACT, 1).status == status
 
 
-def test_a_server_that_never_returns_from_a_restart_prevents_a_pass() -> None:
+@pytest.mark.parametrize(
+    ("complaints", "words"),
+    [("it did not answer within 30 s (ready-secs)", "did not become ready"), ("the disk is full\nthe store ended", "disk was full")],
+)
+def test_an_unready_server_or_a_full_disk_prevents_a_pass(complaints: str, words: str) -> None:
     check = Check(["etcd-replicated"])
-    unready = results.Result(NOT_TRIED, "the store did not answer within 30 s (ready-secs)")
     check._results = [(loads.CONTRACT, results.Result(PASSED, "")), (loads.DELETES, results.Result(NOT_TRIED, "no deletes"))]
     assert check.sum_up() == 0
-    check._results.append((loads.GROWTH, unready))
-    with pytest.raises(UsageError, match="did not become ready"):
+    check._results.append((loads.GROWTH, results.judge(Outcome(1, Path(), [FAILED_SERVER], None), complaints, True)))
+    with pytest.raises(UsageError, match=words):
         check.sum_up()
 
 
-@pytest.mark.parametrize("refuses_lengths", [False, True])
-def test_a_store_is_killed_under_values_that_it_takes(refuses_lengths: bool) -> None:
-    busy = loads.loads(Subject(1, is_durable=True, refuses_lengths=refuses_lengths))[-1]
-    assert ("24..1000" in busy.words) != refuses_lengths
+def test_kill_all_busy_has_changing_lengths_unless_the_store_has_refused_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    check = Check(["etcd-replicated"])
+    refusing = SOUND | {"findings": found("refused"), "errors": 9, "failed_share": 0.5}
+    for summary, has_one_length in [(SOUND | {"has_partial_audit": True}, False), (refusing, True), (SOUND, False), (None, False)]:
+        monkeypatch.setattr(check, "_run", lambda _, summary=summary: (Outcome(1, Path("absent"), [], summary), ""))
+        check._try(loads.CHANGING_LENGTHS, 1)
+        busy = loads.loads(check._subject)[-1]
+        assert ("24..1000" not in busy.words, "one length" in busy.remark) == (has_one_length, has_one_length)

@@ -90,15 +90,18 @@ def test_a_fault_lasts_until_its_end_is_planned() -> None:
 
 
 @pytest.fixture
-def members() -> Iterator[StartMembers]:
+def members(monkeypatch: pytest.MonkeyPatch) -> Iterator[StartMembers]:
+    monkeypatch.setattr("bench.launcher.deployments.replica_set.ANSWER_SECS", 60)
+    has_ended = threading.Event()
     with ExitStack() as running:
+        running.callback(has_ended.set)
 
         def serve(info: bytes | None, write: bytes | None) -> str:
             class Member(socketserver.BaseRequestHandler):
                 def handle(self) -> None:
                     command = self.request.recv(1000)
                     self.request.sendall((info if command.startswith(b"*2\r\n$4\r\nINFO") else write) or b"")
-                    self.request.recv(1)
+                    has_ended.wait()
 
             server = running.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), Member))
             server.daemon_threads = True

@@ -40,7 +40,7 @@ pub(super) fn describe(spec: &Spec, run: u16, record: u64, value: &[u8]) -> Stri
     let later = value[at..].iter().zip(&due[at..]);
     let matching = later.clone().filter(|(came, due)| came == due).count();
     let kind = if at + 1 == came_bytes {
-        "it is the last one"
+        "no byte follows it"
     } else if matching as f64 > MATCHING_SHARE_MAX * later.count() as f64 {
         "much of the rest is correct, so bytes were changed"
     } else if at < format.stamped_bytes_min() {
@@ -124,7 +124,7 @@ mod tests {
                     ["128 bytes came", "another key's value"],
                 ),
                 (&changed, ["at offset 40", "bytes were changed"]),
-                (&changed_end, ["at offset 127", "it is the last one"]),
+                (&changed_end, ["at offset 127", "no byte follows it"]),
                 (
                     b"hello",
                     [
