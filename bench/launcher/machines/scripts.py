@@ -29,7 +29,7 @@ SUSPENDED = f"{ANSWER} suspended"
 # From `batchkv-client run-store`: ends the line that reports another store as ready, and begins a message about that store.
 STORE_READY = f"{ANSWER} ready"
 STORE_NOTICE = "batchkv notice: "
-# When a store stops on a full disk, the runner's message begins with these words.
+# The runner's last message begins with these words if the store's disk is full.
 STORE_DISK_FULL = "the disk is full"
 # In place of a signal: makes it fail if its store no longer answers.
 STORE_CHECK = "CHECK"

@@ -232,8 +232,7 @@ class Supervisor:
         # Unlike `Queue`, it holds no lock that an interrupt could leave locked.
         self._events: queue.SimpleQueue[Line | Exit] = queue.SimpleQueue()
         self._running: dict[Node, _Running] = {}
-        # Also the programs that a restart has replaced.
-        self._started: list[_Running] = []
+        self._full_disks_before_restarts: dict[Node, str] = {}
 
     def start(self, shell: Shell, program: Program) -> None:
         """Starts a program. Its output goes to kvsserver-nodeK.log or kvsclient-nodeK.log; for later programs of the
@@ -241,11 +240,12 @@ class Supervisor:
         """
         node = program.node
         log = self._log_dir / f"{again(program.restarts)}kvs{node.role}-{node.name}.log"
+        if (replaced := self._running.get(node)) and replaced.full_disk:
+            self._full_disks_before_restarts[node] = replaced.full_disk
         self._await_logins()
         try:
             with postponed():
                 self._running[node] = _Running(shell, program, log, self._events)
-                self._started.append(self._running[node])
         except (OSError, RuntimeError) as error:  # no process, no thread
             said = reason(error) if isinstance(error, OSError) else error
             raise LaunchError(f"{node.label} cannot be started: {said}") from None
@@ -348,8 +348,9 @@ class Supervisor:
         return [f"{log.path} is incomplete: {log.fault.strerror}" for log in logs if log.fault]
 
     def full_disks(self) -> list[str]:
-        """A sentence for each server of another store that has stopped on a full disk, also before a restart."""
-        return list(dict.fromkeys(f"{it.node.label}: {it.full_disk}" for it in self._started if it.full_disk))
+        """A sentence for each server of another store whose disk was full when one of its processes ended."""
+        latest = {node: running.full_disk for node, running in self._running.items() if running.full_disk}
+        return [f"{node.label}: {notice}" for node, notice in (self._full_disks_before_restarts | latest).items()]
 
     def stop(self, nodes: list[Node]) -> dict[Node, int | None]:
         """Ends programs in order and returns their exit codes; None if one had to be killed."""

@@ -152,6 +152,13 @@ impl Target {
         (self.address.kind.choose_member)(Arc::clone(&self.state), limit).await
     }
 
+    /// Each member's latest reason in the last search for a member, unless that search has succeeded.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn search_failure(&self) -> Option<String> {
+        self.state.access.search_failure()
+    }
+
     /// Waits until the store acknowledges a write. Use it only on a store that the launcher has started.
     ///
     /// # Errors

@@ -372,10 +372,7 @@ impl Run {
             }
             if self.last_answer.elapsed() >= drain_time {
                 self.outcome.has_store_failed = true;
-                self.abort(format!(
-                    "Requests were unanswered at the end, and no answer came for {} s; look at the servers' logs.",
-                    drain_time.as_secs()
-                ));
+                self.abort(self.lack_of_answers(drain_time));
             } else if last_deadline.is_some_and(|due| due <= Instant::now()) {
                 self.abort(format!(
                     "The load is too deep for these servers and links: answers still came {} s after the end ({}). Use fewer \
@@ -388,6 +385,18 @@ impl Run {
                 self.barrier.send_heartbeat().await;
             }
         }
+    }
+
+    /// The reason for a run that has got no answer for `time`.
+    fn lack_of_answers(&self, time: Duration) -> String {
+        let targets = &self.config.targets;
+        // The workers send nothing during a search for a member, so only that search sees the store's errors.
+        let cause = targets.iter().find_map(|target| target.search_failure());
+        format!(
+            "Requests were unanswered at the end, and no answer came for {} s{}; look at the servers' logs.",
+            time.as_secs(),
+            cause.map(|cause| format!(": {cause}")).unwrap_or_default()
+        )
     }
 
     /// Abandons the unanswered requests.

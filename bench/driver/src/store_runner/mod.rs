@@ -66,10 +66,10 @@ async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
     batchkv_cli::open_file_limit::raise_limit();
     let mut store = StoreProcesses::start(&args.command)?;
     let watched = watch(args, &mut store, &mut resources, &mut signals, &mut input).await;
-    // A full disk may explain the store's failures. The check precedes the stop, which may free space.
+    // A full disk may explain the store's failures. Its free space is read first, because the stop may free some.
     if is_disk_full(&args.scratch) {
         notify(&format!(
-            "{DISK_FULL} under {}: make room there, or set BATCHKV_TMPDIR",
+            "{DISK_FULL} under {}: free some space there, or set BATCHKV_TMPDIR",
             args.scratch.display()
         ));
     }

@@ -58,6 +58,20 @@ fn unknown_outcomes_outside_the_planned_faults_are_invalid() {
 
 #[test]
 #[ignore = "full tier"]
+fn the_verdict_quotes_the_error_of_members_that_acknowledge_no_write() {
+    let flags = format!("--secs 3 --warmup-secs 0 --rate 2000 {PLANNED}");
+    let (code, summary, text) = measure(Deposed::FailsWithoutSuccessor, &flags);
+    assert_eq!(code, 1, "{text}");
+    let failures = reasons(&summary, "failed").concat();
+    assert!(
+        failures.contains("no answer came for 25 s: no server acknowledges"),
+        "{text}"
+    );
+    assert!(failures.contains(r#"it answers "ERR no quorum""#), "{text}");
+}
+
+#[test]
+#[ignore = "full tier"]
 fn a_deposed_leader_that_reads_its_copy_is_caught_unless_stale_reads_are_allowed() {
     let flags = format!("--secs 3 --warmup-secs 0 --rate 2000 {PLANNED}");
     let (code, summary, text) = measure(Deposed::ReadsItsCopy, &flags);

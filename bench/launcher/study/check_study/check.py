@@ -31,7 +31,6 @@ from bench.launcher.study.check_study.results import BUG, NOT_TRIED, PASSED, Res
 from bench.launcher.study.engine.outcome import COMPLAINTS, Outcome
 from bench.launcher.study.engine.runner import Request
 from bench.launcher.study.engine.series import Series
-from bench.launcher.supervision.supervisor import CONTRACT
 from plots.summary import FIRST_LEADER
 from plots.units import many
 
@@ -146,9 +145,9 @@ class Check(Series):
         self._warn_of_addresses(complaints)
         if load is loads.DELETES and result.status == PASSED:
             self._subject = replace(self._subject, has_deletes=True)
-        if load is loads.CHANGING_LENGTHS:
-            has_refused = bool(outcome.failure(CONTRACT)) or results.has_refusals(outcome.summary or {})
-            self._subject = replace(self._subject, refuses_lengths=result.status == NOT_TRIED and has_refused)
+        if load is loads.CHANGING_LENGTHS and not result.inconclusive_reason:
+            refuses_lengths = result.status == NOT_TRIED and results.has_refused_load(outcome)
+            self._subject = replace(self._subject, refuses_lengths=refuses_lengths)
         if load is loads.GROWTH and result.status == NOT_TRIED and outcome.summary:
             self._may_fill = results.has_refusals(outcome.summary)
         if load is loads.CONTRACT and not outcome.summary:

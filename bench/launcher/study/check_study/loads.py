@@ -84,7 +84,7 @@ def loads(subject: Subject) -> list[Load]:
     mix = "read=0.5,update=0.3,delete=0.2" if subject.has_deletes else "read=0.5,update=0.5"
     lengths = "" if subject.refuses_lengths else "--value-bytes 24..1000"
     under_load = f"--mix {mix} --records 16 {lengths} --rate 5000 {RACING}"
-    remark = "all values had one length, because the store refuses others" if subject.refuses_lengths else ""
+    remark = "all values had one length, because changing-lengths got errors" if subject.refuses_lengths else ""
     return [
         *found,
         _kill_all("kill-all-idle", NEARLY_IDLE, subject.members, obstacle),

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from bench.launcher.common.errors import UsageError
@@ -33,6 +33,8 @@ STOPPED_ANSWERING = (HANGS, "the store no longer answers")
 ENDED = "the store ended"
 # The kernel holds a killed server's port for a minute, unless the server sets SO_REUSEADDR.
 PORT_TAKEN = "address already in use"
+# A store may free space before it ends. Then only the system's error in its own output shows the full disk.
+_FULL_DISK = re.compile(f"{STORE_DISK_FULL}|no space left on device", re.IGNORECASE)
 # The lines of a broken contract that show the store's reply.
 _CAME = re.compile(r"^  came +(.*)", re.MULTILINE)
 # An error reply begins with one of these marks.
@@ -45,7 +47,8 @@ _QUOTED_REPLY = re.compile(r'answers "([^"]*)')
 _SHORTAGE = re.compile(r"full|\boom|memory|space|nospc|room|capacity|quota|limit|too many|max\w* ?(keys|records|entries|size)")
 # These phrases contain such a word, but say nothing about the store's size.
 _NO_SHORTAGE = re.compile(
-    r"^loading.*|fully|namespace|queue (is )?full|(time|retry|rate) limit|too many (retries|attempts|redirects|clients)"
+    r"dataset in memory|(not |success)fully|unknown namespace|queue (is )?full"
+    r"|(time|retry|rate) limit|too many (retries|attempts|clients|open|pending)"
 )
 
 
@@ -63,24 +66,27 @@ def judge(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool =
     """`complaints` are the launcher's error messages. `may_fill`: the store has refused inserts in an earlier load."""
     if unsupported := outcome.failure("unsupported"):
         return Result(NOT_TRIED, unsupported["message"])
-    full_disk = next((line for line in complaints.splitlines() if STORE_DISK_FULL in line), None)
+    full_disk = next((line.strip() for line in complaints.splitlines() if _FULL_DISK.search(line)), None)
     if wrong := _wrong_answer(outcome.summary or {}):
         return Result(BUG, f"{wrong}\n{full_disk}" if full_disk else wrong)
-    result = _of_service(outcome, complaints, has_members, may_fill)
+    result = _of_contract_and_failures(outcome, complaints, has_members, may_fill)
     if full_disk and result.status != PASSED:
-        return Result(NOT_TRIED, full_disk, inconclusive_reason="the store's disk was full: see above")
+        return Result(NOT_TRIED, full_disk, inconclusive_reason="a disk was full: see above")
+    if result.status == NOT_TRIED and NOT_READY in complaints:
+        unready = "a server did not become ready: it hangs or fails at its start, or needs a larger ready-secs"
+        return replace(result, inconclusive_reason=unready)
     return result
 
 
-def _of_service(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool) -> Result:
-    """Judges whether the store has kept the contract, and has served to the end."""
+def _of_contract_and_failures(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool) -> Result:
     if breach := outcome.failure(CONTRACT):
         if has_members and ENDED in complaints:
             return Result(NOT_TRIED if _is_port_taken(complaints) else BUG, _with_advice(complaints))
         return Result(NOT_TRIED if _is_refusal(breach["message"], has_members) else BUG, breach["message"])
     summary = outcome.summary or {}
     if outcome.has_failed_server and not _has_served_until_last_get(summary, complaints):
-        return _of_failed_server(outcome, complaints)
+        status = BUG if _has_server_bug(outcome, complaints) else NOT_TRIED
+        return Result(status, _with_advice(complaints), ends_check=HANGS in complaints)
     if not summary or outcome.exit_code in (None, UsageError.exit_code):
         return Result(NOT_TRIED, outcome.reason)
     if missed := _missed_event(summary.get("events", ())):
@@ -93,15 +99,6 @@ def _of_service(outcome: Outcome, complaints: str, has_members: bool, may_fill: 
     return result
 
 
-def _of_failed_server(outcome: Outcome, complaints: str) -> Result:
-    text = _with_advice(complaints)
-    ends_check = HANGS in complaints
-    if _has_server_bug(outcome, complaints):
-        return Result(BUG, text, ends_check)
-    unready = "a server did not become ready: it hangs at its start, or needs a larger ready-secs"
-    return Result(NOT_TRIED, text, ends_check, unready if NOT_READY in complaints else None)
-
-
 def _of_failed_client(summary: Summary, failure: str, may_fill: bool) -> Result:
     events = summary.get("events", ())
     if slow := _slow_restart(events):
@@ -109,8 +106,10 @@ def _of_failed_client(summary: Summary, failure: str, may_fill: bool) -> Result:
     if not summary.get("has_store_failed"):
         return Result(NOT_TRIED, failure)
     # After a fault the client waits until the store acknowledges a write. A full store never does, though it has recovered.
-    messages = f"{_reason(summary, 'refused', 'unknown')}\n{failure}"
-    if has_refusals(summary) and (may_fill or _says_it_is_full(messages) or not events):
+    if _says_it_is_full(failure):
+        return Result(NOT_TRIED, failure)
+    has_said_so_earlier = _says_it_is_full(_reason(summary, "refused", "unknown") or "")
+    if has_refusals(summary) and (has_said_so_earlier or may_fill or not events):
         return Result(NOT_TRIED, _failed_operations(summary) or failure)
     return Result(BUG, failure, ends_check=not events)
 
@@ -118,6 +117,12 @@ def _of_failed_client(summary: Summary, failure: str, may_fill: bool) -> Result:
 def _says_it_is_full(messages: str) -> bool:
     replies = _QUOTED_REPLY.findall(messages.lower().replace("_", " "))
     return any(_SHORTAGE.search(_NO_SHORTAGE.sub("", reply)) for reply in replies)
+
+
+def has_refused_load(outcome: Outcome) -> bool:
+    """Whether the store has answered with an error, before the load or during it."""
+    is_refused_at_start = outcome.failure("unsupported") or outcome.failure(CONTRACT)
+    return bool(is_refused_at_start) or has_refusals(outcome.summary or {})
 
 
 def has_refusals(summary: Summary) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -85,6 +86,7 @@ def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> 
         ("failed", "server", "failed", "the store did not answer at it within 30 s (ready-secs)", NOT_TRIED),
         ("failed", "server", "failed", "within 30 s (ready-secs): The store must reply.\n  came   nothing for 2.4 s", NOT_TRIED),
         ("failed", "server", "failed", "the disk is full under it\nthe store ended with exit code 1", NOT_TRIED),
+        ("failed", "server", "failed", "[Errno 28] No space left on device\nthe store ended with exit code 1", NOT_TRIED),
         ("failed", "server", "failed", "no answer within 30 s (ready-secs)\nthe store ended with exit code 3", BUG),
         ("failed", "server", "failed", "OSError: [Errno 98] Address already in use", NOT_TRIED),
         ("failed", "server", "did not start", "No module named raft", NOT_TRIED),
@@ -129,6 +131,8 @@ FULL = (
     "ERR limit reached",
     "ERR OutOfSpace",
     "ENOSPC",
+    "ERR store fully occupied",
+    "Loading failed: out of memory",
     "ERR log full, compaction pending",
 )
 NOT_FULL = (
@@ -148,6 +152,12 @@ def test_a_store_may_refuse_writes_after_a_fault_if_it_says_that_it_is_full(repl
     findings = [*found("failed"), {"rule": "unknown", "reason": f'(seen: it answers "{reply}")'}]
     summary = SOUND | {"findings": findings, "has_store_failed": True, "has_error_replies": True, "events": [restart(1)]}
     assert results.judge(Outcome(1, Path(), [], summary), "", True).status == (NOT_TRIED if reply in FULL else BUG)
+
+
+def test_members_count_as_full_even_if_only_the_search_for_a_member_is_told_so() -> None:
+    findings = [{"rule": "failed", "reason": 'no server acknowledges a write (node0: it answers "ERR full")'}]
+    summary = SOUND | {"findings": findings, "has_store_failed": True, "events": [restart(1)]}
+    assert results.judge(Outcome(1, Path(), [], summary), "", True).status == NOT_TRIED
 
 
 @pytest.mark.parametrize(("has_hang_ups", "status"), [(False, NOT_TRIED), (True, BUG)])
@@ -194,11 +204,28 @@ def test_an_unready_server_or_a_full_disk_prevents_a_pass(complaints: str, words
         check.sum_up()
 
 
-def test_kill_all_busy_has_changing_lengths_unless_the_store_has_refused_them(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unready_server_prevents_a_pass_even_if_another_has_only_failed_its_last_get() -> None:
+    complaints = "it did not answer within 30 s (ready-secs)\nthe store hangs"
+    assert results.judge(Outcome(1, Path(), [FAILED_SERVER], SOUND), complaints, False).inconclusive_reason
+
+
+@pytest.mark.parametrize(
+    ("failures", "summary", "has_refused"),
+    [
+        ([{"kind": "unsupported", "role": "client", "message": "the store refuses values of 1000 bytes"}], None, True),
+        ([], SOUND | {"findings": found("refused"), "errors": 9, "failed_share": 0.5}, True),
+        ([], SOUND | {"has_partial_audit": True}, False),
+        ([], SOUND, False),
+        ([], None, False),
+    ],
+)
+def test_kill_all_busy_has_changing_lengths_unless_the_store_has_refused_them(
+    failures: list[dict], summary: dict | None, has_refused: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     check = Check(["etcd-replicated"])
-    refusing = SOUND | {"findings": found("refused"), "errors": 9, "failed_share": 0.5}
-    for summary, has_one_length in [(SOUND | {"has_partial_audit": True}, False), (refusing, True), (SOUND, False), (None, False)]:
-        monkeypatch.setattr(check, "_run", lambda _, summary=summary: (Outcome(1, Path("absent"), [], summary), ""))
-        check._try(loads.CHANGING_LENGTHS, 1)
-        busy = loads.loads(check._subject)[-1]
-        assert ("24..1000" not in busy.words, "one length" in busy.remark) == (has_one_length, has_one_length)
+    check._subject = replace(check._subject, refuses_lengths=not has_refused)
+    monkeypatch.setattr(check, "_run", lambda _: (Outcome(1, Path("absent"), failures, summary), ""))
+    check._try(loads.CHANGING_LENGTHS, 1)
+    busy = loads.loads(check._subject)[-1]
+    assert ("24..1000" in busy.words) != has_refused
+    assert ("one length" in busy.remark) == has_refused

@@ -41,7 +41,7 @@ def test_a_log_on_a_full_disk_ends_nothing(tmp_path: Path) -> None:
 def test_the_full_disk_of_a_store_is_still_known_after_its_restart(tmp_path: Path) -> None:
     supervisor = Supervisor(tmp_path)
     deadline = time.monotonic() + 600
-    for restarts, line in enumerate(["unfinished batchkv notice: the disk is full under it", "it has room again"]):
+    for restarts, line in enumerate(["unfinished batchkv notice: the disk is full under it", "it has space again"]):
         supervisor.start(SHELL, Program(NODE, str(tmp_path), ("echo", line), restarts, runs_store=True))
         assert supervisor.next_event(deadline) == Exit(NODE, 0)
     supervisor.stop_all()

@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use batchkv_protocol::{Operation, Refusal};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::{OPEN_TIME, REOPEN_PAUSE, StoreAccess};
@@ -31,6 +31,8 @@ pub(super) struct HostChoice {
     has_changed: AtomicBool,
     /// One connection searches, and the others wait for its result.
     search: Mutex<()>,
+    /// Each member's latest reason in the last search, unless that has succeeded.
+    search_failure: watch::Sender<Option<String>>,
 }
 
 impl StoreAccess {
@@ -45,6 +47,10 @@ impl StoreAccess {
     /// Whether the operations have gone to several servers in turn, so that none has counted all of them.
     pub(crate) fn has_changed_host(&self) -> bool {
         self.choice.has_changed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn search_failure(&self) -> Option<String> {
+        self.choice.search_failure.borrow().clone()
     }
 
     /// Chooses the first member of a run.
@@ -118,18 +124,12 @@ impl StoreAccess {
                 }
                 false
             });
+            let failure = found.is_none().then(|| no_write_text(hosts, &faults));
+            self.choice.search_failure.send_replace(failure);
             found.map_or(Poll::Pending, Poll::Ready)
         });
         let found = timeout(limit, found).await;
-        found.map_err(|_| {
-            let told = |(host, fault): (&String, &Option<Fault>)| match fault {
-                Some(fault) => format!("{host}: {fault}"),
-                None => format!("{host}: no answer"),
-            };
-            let reasons: Vec<String> = hosts.iter().zip(&faults).map(told).collect();
-            let reasons = reasons.join("; ");
-            Fault::new(format!("no server acknowledges a write ({reasons})"))
-        })
+        found.map_err(|_| Fault::new(no_write_text(hosts, &faults)))
     }
 
     async fn try_write<P: StoreProtocol>(&self, index: usize) -> Result<(), Fault> {
@@ -152,4 +152,14 @@ impl StoreAccess {
         let written = timeout(OPEN_TIME, write).await;
         written.unwrap_or_else(|_| Err(Fault::new(format!("no answer within {secs} s"))))
     }
+}
+
+/// `faults` has the latest fault of each host.
+fn no_write_text(hosts: &[String], faults: &[Option<Fault>]) -> String {
+    let told = |(host, fault): (&String, &Option<Fault>)| match fault {
+        Some(fault) => format!("{host}: {fault}"),
+        None => format!("{host}: no answer"),
+    };
+    let reasons: Vec<String> = hosts.iter().zip(faults).map(told).collect();
+    format!("no server acknowledges a write ({})", reasons.join("; "))
 }

@@ -22,6 +22,8 @@ pub enum Deposed {
     /// Executes each command, and answers it with an error.
     Fails,
     HangsUp,
+    /// Answers each command with an error, and no member takes its place.
+    FailsWithoutSuccessor,
     /// Refuses writes, and answers gets from its old records.
     ReadsItsCopy,
     /// The same, but each get first waits for 1.5 s.
@@ -94,7 +96,8 @@ impl MemberStore {
     fn reply(&self, member: usize, command: &[Vec<u8>]) -> io::Result<Vec<u8>> {
         let mut state = self.state.lock().unwrap();
         let leader = if state.old_records.is_some() { 2 } else { 0 };
-        if member == leader {
+        let is_down = leader != 0 && self.deposed == Deposed::FailsWithoutSuccessor;
+        if member == leader && !is_down {
             return Ok(state.execute(command));
         }
         let Some(old_records) = state.old_records.as_ref().filter(|_| member == 0) else {
@@ -108,6 +111,7 @@ impl MemberStore {
                 REFUSAL.to_vec()
             }
             Deposed::FallsSilent => Vec::new(),
+            Deposed::FailsWithoutSuccessor => b"-ERR no quorum\r\n".to_vec(),
             Deposed::HangsUp => return Err(io::ErrorKind::ConnectionReset.into()),
             Deposed::Fails => {
                 state.execute(command);
