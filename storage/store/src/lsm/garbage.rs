@@ -13,6 +13,8 @@ use super::{NO_SNAPSHOT, system};
 const GARBAGE_BYTES_MAX: u64 = 512 << 20;
 /// The live records may take this many times their share of the entries: tombstones count as entries, and lengths differ.
 const ESTIMATE_FACTOR: u64 = 3;
+/// The log takes further segments during a rewrite. So a rewrite must leave one part in this many of its output free.
+const MARGIN_PART: u64 = 8;
 
 /// The bytes that were flushed since the last rewrite. All of them may have replaced records.
 pub(super) struct Garbage(AtomicU64);
@@ -39,7 +41,7 @@ impl Garbage {
         let live_share = records as f64 / tree.approximate_len().max(1) as f64;
         let live_bytes = all_bytes.min((all_bytes as f64 * live_share) as u64);
         let output_bytes = unflushed_bytes + all_bytes.min(ESTIMATE_FACTOR * live_bytes);
-        if written_bytes == 0 || output_bytes > free_bytes {
+        if written_bytes == 0 || output_bytes + output_bytes / MARGIN_PART > free_bytes {
             return 0;
         }
         written_bytes
@@ -52,5 +54,25 @@ impl Garbage {
             .map_err(system)?;
         self.0.store(0, Relaxed);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lsm_tree::Config;
+
+    use super::*;
+
+    #[test]
+    fn a_rewrite_that_would_fill_the_disk_is_not_offered() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = Config::new(&directory, Default::default(), Default::default());
+        let tree = config.open().unwrap();
+        tree.insert("key", vec![7; 100_000], 0);
+        tree.flush_active_memtable(0).unwrap();
+        let file_bytes = tree.disk_space();
+        let estimate = |free_bytes| Garbage::of(&tree).estimate(&tree, 1, 0, free_bytes);
+        assert_eq!(estimate(file_bytes + file_bytes / 20), 0);
+        assert_eq!(estimate(file_bytes + file_bytes / 5), file_bytes);
     }
 }
