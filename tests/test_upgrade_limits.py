@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -34,6 +34,13 @@ def write(server: Server, record_mib: int, *flags: str) -> None:
     """Writes the records, and overwrites some. The run fails if a put is refused."""
     load = f"--mix=update=1 --overwrite --records={record_mib * MIB // VALUE_BYTES} --value-bytes={VALUE_BYTES} --in-flight=16"
     run("batchkv-client", "--hosts", server.host, *load.split(), "--operations=500", *NO_TIME_LIMIT, *flags)
+
+
+def is_compaction_thread_parked(server: Server) -> bool:
+    threads = Path(f"/proc/{server.process.pid}/task").iterdir()
+    with suppress(FileNotFoundError, ProcessLookupError):  # another thread has just ended
+        return any("S (sleeping)" in (it / "status").read_text() for it in threads if (it / "comm").read_text() == "merge\n")
+    return False
 
 
 @pytest.mark.cgroup_v1
@@ -80,6 +87,8 @@ def test_lsm_takes_writes_on_a_half_full_disk_after_an_upgrade(servers: Servers,
         old = old_servers.start(*flags)
         stack.callback(old.kill)
         write(old, 450)
+        # Files that still wait for their compaction would need more room than a half full disk has.
+        wait_until("the end of the compactions", lambda: is_compaction_thread_parked(old))
         old.process.terminate()
         old.process.wait()
         new = servers.start(*flags)
