@@ -99,6 +99,11 @@ impl StoreAccess {
     ) -> Result<usize, Fault> {
         let hosts = &self.endpoint.hosts;
         let mut faults: Vec<Option<Fault>> = vec![None; hosts.len()];
+        let publish_failure = |faults: &[Option<Fault>]| {
+            let text = no_write_text(hosts, faults);
+            self.choice.search_failure.send_replace(Some(text));
+        };
+        publish_failure(&faults);
         let mut attempts: Vec<(usize, Instant, _)> = Vec::new();
         let mut turns = first..;
         let began = Instant::now();
@@ -120,16 +125,20 @@ impl StoreAccess {
                 };
                 match written {
                     Ok(()) => found = found.or(Some(*index)),
-                    Err(fault) => faults[*index] = Some(fault),
+                    Err(fault) => {
+                        faults[*index] = Some(fault);
+                        publish_failure(&faults);
+                    }
                 }
                 false
             });
-            let failure = found.is_none().then(|| no_write_text(hosts, &faults));
-            self.choice.search_failure.send_replace(failure);
             found.map_or(Poll::Pending, Poll::Ready)
         });
-        let found = timeout(limit, found).await;
-        found.map_err(|_| Fault::new(no_write_text(hosts, &faults)))
+        let Ok(found) = timeout(limit, found).await else {
+            return Err(Fault::new(no_write_text(hosts, &faults)));
+        };
+        self.choice.search_failure.send_replace(None);
+        Ok(found)
     }
 
     async fn try_write<P: StoreProtocol>(&self, index: usize) -> Result<(), Fault> {
