@@ -9,7 +9,7 @@ from pathlib import Path, PurePosixPath
 
 from plots import caveats, deployment, events, findings, page, plot, run_tables, study_figures, violation_text, workload
 from plots.page import Figure, Page
-from plots.summary import Summary
+from plots.summary import MEMBERS, Summary
 from plots.units import hit_rate_text, many, ms_text, ops_text, percent
 
 # Title and caption of a run's figures, in the order of the page; other figures follow under their names.
@@ -92,7 +92,9 @@ def _headline(summary: Summary) -> str:
 
 
 def _byline(directory: Path, summary: Summary) -> str:
-    counts = f"{many(len(summary['per_server']), 'server')}, {many(summary['clients'], 'client')}"
+    members = summary.get("store", {}).get(MEMBERS)
+    servers = many(int(members), "member") if members else many(len(summary["per_server"]), "server")
+    counts = f"{servers}, {many(summary['clients'], 'client')}"
     if deployment.of(summary).get("colocated"):
         counts += ", colocated"
     if replicas := _replicas(directory, summary):

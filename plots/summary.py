@@ -12,6 +12,8 @@ WRONG_ANSWERS = {
 
 # The key of `store` that has the number of the first leader, if the members tell their roles.
 FIRST_LEADER = "first_leader"
+# The key of `store` that has the number of members, if the store is replicated.
+MEMBERS = "members"
 
 
 class Finding(TypedDict, total=False):

@@ -171,6 +171,7 @@ def test_etcd_outlasts_the_kill_of_its_leader(real: Launcher) -> None:
     assert event["outage_secs"] > 0 and event["silence_limit_secs"] == 1
     assert "outage      1s kill leader: " in done.stdout
     assert all(member["answered"] for member in summary["member_reads"]["members"])
+    assert summary["store"]["members"] == "3"
 
 
 @cuts

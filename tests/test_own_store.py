@@ -144,7 +144,7 @@ def test_an_event_finds_a_follower_of_a_replicated_store(name: str, real: Launch
     [
         ("echo ready to fail {port}; exit 2", 600, ["ready to fail", "ended with exit code 2"]),
         ("echo panic: {port}; seq 100; kill -SEGV $$", 600, ["panic: ", "ended by SIGSEGV"]),
-        ("sleep {port}", 1, ["listens on no port"]),
+        ("sleep {port}", 1, ["listens on no port", "raise ready-secs"]),
         (": {port}; redis-server --bind {address} --port {peer}", 4, ["it listens on 127.0.0.1:"]),
     ],
 )

@@ -97,6 +97,12 @@ def test_the_picture_of_the_nodes_has_one_line_for_a_colocated_machine(tmp_path:
     assert node.memory == [deployment.nodes(summary(1, 1, colocated=True))[0].process_memory_bytes] * 2
 
 
+def test_the_page_of_a_replicated_store_counts_its_members(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plot, "read_summary", lambda _: summary(1, 1) | {"store": {"members": "3"}})
+    page, _ = run_page.make(tmp_path, None)
+    assert "3 members, 1 client" in page.byline
+
+
 def test_the_page_of_a_run_names_its_deployment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     run = summary(2, 2, colocated=True, testbed=True) | {"reference_answers": {"count": 1}}
     monkeypatch.setattr(plot, "read_summary", lambda _: run)

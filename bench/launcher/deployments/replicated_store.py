@@ -25,7 +25,7 @@ from bench.launcher.other_stores.known_stores import SENTINEL
 from bench.launcher.other_stores.store_description import Replication, StoreDescription
 from bench.launcher.programs.names import SERVER_BINARY
 from bench.launcher.supervision.program import Program
-from plots.summary import FIRST_LEADER
+from plots.summary import FIRST_LEADER, MEMBERS
 
 # A sentinel needs a file that it can rewrite. $0 is the program, and $1 the file's text.
 START_SENTINEL = 'printf %s "$1" >sentinel.conf && exec "$0" sentinel.conf --sentinel'
@@ -52,6 +52,9 @@ class ReplicatedStore(DescribedStore):
         words = [*self.config.client_args, *(word for words in self.config.passed_on for word in words)]
         options = [*self.store.options, *(flag_value(words, "--target-options") or "").split(",")]
         return self.store.protocol == "etcd" or (self.store.protocol == "redis" and "minimal" not in options)
+
+    def store_record(self, programs: Path) -> dict[str, object]:
+        return super().store_record(programs) | {MEMBERS: str(self.replication.members)}
 
     def event_refusal(self, event: Event) -> str | None:
         if event.has_role and not self.may_tell_roles:

@@ -137,7 +137,9 @@ fn cause(address: &StoreAddress, fault: &str, last_breach: &LastBreach) -> anyho
         return Ok(fault.to_owned());
     }
     if listeners.is_empty() {
-        return Ok(format!("it listens on no port; {CURE}"));
+        return Ok(format!(
+            "it listens on no port; {CURE}, or raise ready-secs if it needs longer to start"
+        ));
     }
     let listeners: Vec<String> = listeners.iter().map(ToString::to_string).collect();
     Ok(format!(
