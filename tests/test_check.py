@@ -44,6 +44,7 @@ LOAD = ("--workload", "A", "--records", "8", "--rate", "200", "--warmup-secs", "
         ("followers-read-their-copy", "A member must refuse a get or return the latest value"),
         pytest.param("leader-reads-its-copy", "A member must refuse", marks=[cuts, pytest.mark.deployments]),
         pytest.param("reply-before-commit", "must", marks=[cuts, pytest.mark.deployments]),
+        pytest.param("followers-skip-deletes", "must", marks=pytest.mark.deployments),
     ],
 )
 def test_a_load_finds_its_bug(bug: str, words: str, tmp_path: Path) -> None:
@@ -132,7 +133,7 @@ def test_a_full_disk_ends_the_check_without_a_pass(tmp_path: Path) -> None:
     ("store", "untried"),
     [
         ("single", None),
-        ("raft", "deletes, expiry, kill-all-idle, kill-all-busy"),
+        ("raft", "expiry, kill-all-idle, kill-all-busy"),
         ("etcd-replicated", "expiry"),
         ("batchkv-replicated", None),
     ],

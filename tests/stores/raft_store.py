@@ -6,7 +6,12 @@ from pysyncobj import SyncObj, SyncObjConf, SyncObjException, replicated
 from resp_server import OK, UNKNOWN, bulk, serve
 
 # Each bug, with a load of `check` that must find it.
-BUGS = {"followers-read-their-copy": "races", "leader-reads-its-copy": "cut", "reply-before-commit": "cut"}
+BUGS = {
+    "followers-read-their-copy": "races",
+    "leader-reads-its-copy": "cut",
+    "reply-before-commit": "cut",
+    "followers-skip-deletes": "kill",
+}
 # In these variants the store is correct, too.
 STYLES = ("forwarding", "no-roles", "refuses-many-records")
 RECORDS_MAX = 300
@@ -34,12 +39,18 @@ class Store(SyncObj):
     def get(self, key: bytes) -> bytes | None:
         return self.records.get(key)
 
+    @replicated
+    def delete(self, key: bytes) -> bool:
+        if variant == "followers-skip-deletes" and not self._isLeader():
+            return False
+        return self.records.pop(key, None) is not None
+
 
 def execute(words: list[bytes]) -> bytes:
     name, leads = words[0].upper(), store._isLeader()
     if name == b"INFO" and variant != "no-roles":
         return bulk(b"role:master\r\n" if leads else b"role:slave\r\n")
-    if (name, len(words)) not in ((b"GET", 2), (b"SET", 3)):
+    if (name, len(words)) not in ((b"GET", 2), (b"SET", 3), (b"DEL", 2)):
         return UNKNOWN
     if name == b"GET" and variant == ("leader-reads-its-copy" if leads else "followers-read-their-copy"):
         return bulk(store.records.get(words[1]))
@@ -48,6 +59,8 @@ def execute(words: list[bytes]) -> bytes:
     try:
         if name == b"GET":
             return bulk(store.get(words[1], sync=True, timeout=COMMIT_SECS))
+        if name == b"DEL":
+            return b":%d\r\n" % store.delete(words[1], sync=True, timeout=COMMIT_SECS)
         if variant == "refuses-many-records" and len(store.records) >= RECORDS_MAX:
             return b"-ERR the store is full\r\n"
         store.set(*words[1:], sync=variant != "reply-before-commit", timeout=COMMIT_SECS)

@@ -160,7 +160,8 @@ class Check(Series):
             return result
         self._runs_with_bugs.append(outcome)
         command = self.command(request) if "--bin-dir" in self.values else request.command
-        return replace(result, text=f"{result.text}\nfiles: {outcome.files}\nrepeat: {command}")
+        lines = [result.text, load.hint, f"files: {outcome.files}", f"repeat: {command}"]
+        return replace(result, text="\n".join(filter(None, lines)))
 
     def _run(self, request: Request) -> tuple[Outcome, str]:
         """The outcome, and the launcher's error messages."""
@@ -193,9 +194,10 @@ class Check(Series):
         if untried:
             say(f"Not tried: {', '.join(untried)}.")
         if bugs:
+            say("A rare bug may show in only some runs of the command that repeats it.")
             say(f"A bug showed in: {', '.join(bugs)}.")
             return 1
-        if not passed:
+        if not any(load.name in passed for load in loads.WITHOUT_FAULTS):
             raise UsageError("the store could not be checked: see above")
         for _, result in self._results:
             if result.inconclusive_reason:

@@ -229,3 +229,27 @@ def test_kill_all_busy_has_changing_lengths_unless_the_store_has_refused_them(
     busy = loads.loads(check._subject)[-1]
     assert ("24..1000" in busy.words) != has_refused
     assert ("one length" in busy.remark) == has_refused
+
+
+@pytest.mark.parametrize("has_deletes", [False, True])
+def test_faults_meet_deletes_only_if_the_store_has_them(has_deletes: bool) -> None:
+    planned = loads.loads(Subject(3, is_durable=True, has_deletes=has_deletes))
+    deleting = [load.name for load in planned if load.events and "delete=" in load.flags]
+    assert deleting == (["cut", "kill", "kill-all-busy"] if has_deletes else [])
+
+
+def test_a_store_is_not_checked_unless_it_passes_a_load_without_faults() -> None:
+    check = Check(["etcd-replicated"])
+    check._results = [(load, results.Result(PASSED if load.events else NOT_TRIED, "")) for load in loads.loads(check._subject)]
+    with pytest.raises(UsageError, match="could not be checked"):
+        check.sum_up()
+    check._results.append((loads.CONTRACT, results.Result(PASSED, "")))
+    assert check.sum_up() == 0
+
+
+def test_a_bug_of_expiry_names_the_time_to_live(monkeypatch: pytest.MonkeyPatch) -> None:
+    check = Check(["etcd-replicated"])
+    summary = SOUND | {"findings": found("not-linearizable")}
+    monkeypatch.setattr(check, "_run", lambda _: (Outcome(1, Path("absent"), [], summary), ""))
+    assert "time to live" in check._try(loads.EXPIRY, 1).text
+    assert "time to live" not in check._try(loads.CONTRACT, 1).text
