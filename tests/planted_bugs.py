@@ -38,8 +38,8 @@ def description(directory: Path, is_replicated: bool, variant: str | None = None
     return path
 
 
-def try_load(name: str, store_words: list[str], members: int, logs: Path, programs: Path, is_durable: bool = True) -> results.Result:
-    subject = loads.Subject(members, is_durable, tells_roles=True, has_deletes=True)
+def try_load(name: str, store_words: list[str], members: int, logs: Path, programs: Path) -> results.Result:
+    subject = loads.Subject(members, is_durable=True, tells_roles=True, has_deletes=True)
     load = next(load for load in loads.loads(subject) if load.name == name)
     place = ["--local", "--bin-dir", str(programs), *["--isolate"] * load.cuts_links]
     execution = Execution(installation.LAUNCHER, [*store_words, *place, *load.words, FOR_CHECK], logs, programs)
@@ -50,7 +50,7 @@ def try_load(name: str, store_words: list[str], members: int, logs: Path, progra
 def try_variant(variant: str, load: str, directory: Path, programs: Path) -> results.Result:
     is_replicated = variant in (*raft_store.BUGS, *raft_store.STYLES)
     store_words = ["--store", str(description(directory, is_replicated, variant))]
-    return try_load(load, store_words, 3 if is_replicated else 1, directory / "logs", programs, is_durable=not is_replicated)
+    return try_load(load, store_words, 3 if is_replicated else 1, directory / "logs", programs)
 
 
 def main() -> int:

@@ -44,6 +44,7 @@ LOAD = ("--workload", "A", "--records", "8", "--rate", "200", "--warmup-secs", "
         ("followers-read-their-copy", "A member must refuse a get or return the latest value"),
         pytest.param("leader-reads-its-copy", "A member must refuse", marks=[cuts, pytest.mark.deployments]),
         pytest.param("reply-before-commit", "must", marks=[cuts, pytest.mark.deployments]),
+        pytest.param("finds-nothing-without-leader", "A member must refuse", marks=[cuts, pytest.mark.deployments]),
         pytest.param("followers-skip-deletes", "must", marks=pytest.mark.deployments),
     ],
 )

@@ -10,7 +10,8 @@ BUGS = {
     "followers-read-their-copy": "races",
     "leader-reads-its-copy": "cut",
     "reply-before-commit": "cut",
-    "followers-skip-deletes": "kill",
+    "followers-skip-deletes": "pause",
+    "finds-nothing-without-leader": "cut",
 }
 # In these variants the store is correct, too.
 STYLES = ("forwarding", "no-roles", "refuses-many-records")
@@ -54,6 +55,8 @@ def execute(words: list[bytes]) -> bytes:
         return UNKNOWN
     if name == b"GET" and variant == ("leader-reads-its-copy" if leads else "followers-read-their-copy"):
         return bulk(store.records.get(words[1]))
+    if name == b"GET" and variant == "finds-nothing-without-leader" and store._getLeader() is None:
+        return bulk(None)
     if not leads and variant != "forwarding":
         return b"-READONLY this member does not lead\r\n"
     try:

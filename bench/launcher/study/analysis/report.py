@@ -22,7 +22,7 @@ def report(directory: Path) -> bool:
     """Makes a study's report.html. Returns whether that worked."""
     try:
         is_made = results.draw(tools.plot_python(), installation.SOURCES, directory)
-        said = "" if is_made else "not all of report.html could be drawn: see above"
+        said = "" if is_made else "report.html is incomplete or missing: see above"
     except LaunchError as error:
         is_made, said = False, f"there is no report: {error}"
     if is_made:

@@ -63,7 +63,10 @@ class Check(Series):
     help = __doc__ or ""
     flags_help = FLAGS_HELP
     examples = ("mine.toml", "etcd-replicated", "mine.toml -- --hosts-file nodes")
-    dry_run_note = "If the members tell their roles, the faults name the leader and a follower instead of numbers."
+    dry_run_note = (
+        "If the members tell their roles, the faults name the leader and a follower instead of numbers. "
+        "If the store has deletes, pause and kill-all-busy use them."
+    )
 
     def __init__(self, argv: list[str]) -> None:
         super().__init__(argv)
@@ -194,7 +197,7 @@ class Check(Series):
         if untried:
             say(f"Not tried: {', '.join(untried)}.")
         if bugs:
-            say("A rare bug may show in only some runs of the command that repeats it.")
+            say("If a bug is rare, its repeat command may pass. Then run that command several times.")
             say(f"A bug showed in: {', '.join(bugs)}.")
             return 1
         if not any(load.name in passed for load in loads.WITHOUT_FAULTS):

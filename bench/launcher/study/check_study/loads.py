@@ -12,7 +12,8 @@ RACING = "--tasks 8 --connections 8 --batch-size 2 --window 1"
 # A lost insert stays lost until the audit, while a lost update is soon overwritten.
 # The rate bounds the history of a fast store.
 UNDER_FAULTS = f"--mix read=0.5,update=0.3,insert=0.2 --records 8 --rate 500 {RACING}"
-# A delete that a follower has missed shows only after that member takes over.
+# A follower that takes over shows the deletes that it has missed.
+# With deletes, the readers of members ignore gets that find nothing. So cuts and kills of a minority have no deletes.
 WITH_DELETES = f"--mix read=0.45,update=0.25,insert=0.2,delete=0.1 --records 8 --rate 500 {RACING}"
 # At this rate a store is idle at most instants. So it is often killed after an acknowledgement, and before the next write.
 NEARLY_IDLE = "--mix read=0.1,insert=0.9 --records 8 --rate 100 --tasks 2 --connections 2 --batch-size 1 --window 1"
@@ -50,7 +51,7 @@ class Load:
     events: tuple[str, ...] = ()
     obstacle: str | None = None  # why it cannot be tried
     remark: str = ""  # limits the meaning of a pass
-    hint: str = ""  # a fact that the operations of a violation do not show
+    hint: str = ""  # printed below a bug
 
     @property
     def words(self) -> list[str]:
@@ -79,7 +80,7 @@ EXPIRY = Load(
     "expiry",
     f"--mix read=0.9,update=0.1 --records 64 --ttl 600ms --rate 1000 {RACING}",
     4,
-    hint="each put had a time to live of 0.6 s, which must replace the key's earlier one",
+    hint="in this load, each put sets its key's time to live to 0.6 s",
 )
 
 
@@ -108,11 +109,10 @@ def _of_minority(subject: Subject) -> list[Load]:
     # The leader may change between two turns by number, so that none of them meets it. One more turn makes that rare.
     cut_turns = [*turns, turns[0]]
     cuts, cut_secs = _in_turn([[f"cut {','.join(turn)}|rest {CUT_SECS}s"] for turn in cut_turns], CUT_SECS)
-    flags = WITH_DELETES if subject.has_deletes else UNDER_FAULTS
     return [
-        Load("pause", UNDER_FAULTS, pause_secs, pauses),
-        Load("cut", flags, cut_secs, cuts, subject.cut_obstacle),
-        _kill_minority(subject, flags, turns),
+        Load("pause", WITH_DELETES if subject.has_deletes else UNDER_FAULTS, pause_secs, pauses),
+        Load("cut", UNDER_FAULTS, cut_secs, cuts, subject.cut_obstacle),
+        _kill_minority(subject, turns),
     ]
 
 
@@ -133,15 +133,15 @@ def _in_turn(turns: list[list[str]], lasting_secs: int, delay_secs: int = 0) -> 
     return tuple(events), QUIET_SECS + len(turns) * period
 
 
-def _kill_minority(subject: Subject, flags: str, turns: list[list[str]]) -> Load:
+def _kill_minority(subject: Subject, turns: list[list[str]]) -> Load:
     """A member that has lost its state must stay down: it might vote twice, or against a write that it has confirmed."""
     if not subject.is_durable:
         events, secs = _in_turn([[f"kill {target}" for target in turns[0]]], PAUSE_SECS)
         remark = "" if subject.tells_roles else "the members tell no roles, so the leader may have been spared"
-        return Load("kill", flags, secs, events, remark=remark)
+        return Load("kill", UNDER_FAULTS, secs, events, remark=remark)
     kills, secs = _in_turn([[f"kill {target}" for target in turn] for turn in turns], PAUSE_SECS)
     restarts, _ = _in_turn([["restart"] * len(turn) for turn in turns], PAUSE_SECS, delay_secs=PAUSE_SECS)
-    return Load("kill", flags, secs, (*kills, *restarts))
+    return Load("kill", UNDER_FAULTS, secs, (*kills, *restarts))
 
 
 def _kill_all(name: str, flags: str, members: int, obstacle: str | None) -> Load:

@@ -232,13 +232,13 @@ def test_kill_all_busy_has_changing_lengths_unless_the_store_has_refused_them(
 
 
 @pytest.mark.parametrize("has_deletes", [False, True])
-def test_faults_meet_deletes_only_if_the_store_has_them(has_deletes: bool) -> None:
+def test_two_loads_with_faults_have_deletes_if_the_store_does(has_deletes: bool) -> None:
     planned = loads.loads(Subject(3, is_durable=True, has_deletes=has_deletes))
     deleting = [load.name for load in planned if load.events and "delete=" in load.flags]
-    assert deleting == (["cut", "kill", "kill-all-busy"] if has_deletes else [])
+    assert deleting == (["pause", "kill-all-busy"] if has_deletes else [])
 
 
-def test_a_store_is_not_checked_unless_it_passes_a_load_without_faults() -> None:
+def test_passes_of_only_the_loads_with_faults_are_too_few_for_exit_code_0() -> None:
     check = Check(["etcd-replicated"])
     check._results = [(load, results.Result(PASSED if load.events else NOT_TRIED, "")) for load in loads.loads(check._subject)]
     with pytest.raises(UsageError, match="could not be checked"):

@@ -13,7 +13,7 @@ use super::{NO_SNAPSHOT, system};
 const GARBAGE_BYTES_MAX: u64 = 512 << 20;
 /// The live records may take this many times their share of the entries: tombstones count as entries, and lengths differ.
 const ESTIMATE_FACTOR: u64 = 3;
-/// The log takes further segments during a rewrite. So a rewrite must leave one part in this many of its output free.
+/// The log grows during a rewrite. So the rewrite needs a margin of free room: its output divided by this number.
 const MARGIN_PART: u64 = 8;
 
 /// The bytes that were flushed since the last rewrite. All of them may have replaced records.
