@@ -542,7 +542,7 @@ pub fn answer_refused(
 }
 
 /// Applies a put through `store` if its answer fits; returns `false` if it does not.
-#[inline]
+#[inline(always)]
 pub(crate) fn answer_put(
     position: Position,
     answers: &mut impl AnswerSink,

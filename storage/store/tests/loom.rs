@@ -248,6 +248,23 @@ fn a_put_finds_the_bucket_that_a_split_moves_its_key_to() {
 }
 
 #[test]
+fn an_overwrite_never_changes_what_a_deleted_values_block_holds_next() {
+    check(2, || {
+        let store = Arc::new(Store::new());
+        store.put(BUCKET[0], &value(1));
+        let writer = thread::spawn({
+            let store = store.clone();
+            move || store.put(BUCKET[0], &value(2))
+        });
+        store.delete(BUCKET[0]);
+        store.put(ELSEWHERE, &value(3));
+        writer.join().unwrap();
+        assert_eq!(store.get(ELSEWHERE), Some(value(3)));
+        assert!([None, Some(value(2))].contains(&store.get(BUCKET[0])));
+    });
+}
+
+#[test]
 fn two_writers_of_a_bucket_lose_nothing() {
     for other in [BUCKET[0], BUCKET[1]] {
         check(3, move || {

@@ -10,8 +10,8 @@
 //!
 //! 1. The writes of a key have rising sequence numbers in the order in which they take effect: a write holds the lock of the
 //!    key's stripe from the moment it takes its number to its end. Reads return the highest number.
-//! 2. A cached recent record is always the key's current one: it is inserted, changed and removed only under the lock of the
-//!    key's stripe.
+//! 2. A cached recent record is always the key's current one: it is inserted and changed only under the lock of the key's
+//!    stripe. A get that finds none takes that lock, so a record may be evicted at any time.
 //! 3. No read asks for an earlier sequence number, so compaction may drop overwritten records at once ([`NO_SNAPSHOT`]).
 //!    An export that is under way keeps the files that it began with.
 
@@ -23,13 +23,13 @@ mod mark;
 mod record_cache;
 mod stored_value;
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ahash::RandomState;
 use batchkv_protocol::limits::PARTITIONS_MAX;
 use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Refusal};
@@ -155,7 +155,7 @@ impl Lsm {
             ),
             stripes: (0..STRIPES).map(|_| Mutex::new(())).collect(),
             hasher: RandomState::new(),
-            recent: RecordCache::within(cache_bytes),
+            recent: RecordCache::within(cache_bytes, partitions),
             blocks,
             unflushed_bytes: AtomicU64::new(0),
             unflushed_bytes_max: memory.unflushed_bytes,
@@ -164,69 +164,80 @@ impl Lsm {
     }
 
     /// Locks the key's stripe, so that no other thread writes the key.
-    fn lock(&self, key: &[u8]) -> MutexGuard<'_, ()> {
-        let stripe = self.hasher.hash_one(key) as usize % STRIPES;
+    fn lock(&self, key: Key<'_>) -> MutexGuard<'_, ()> {
+        let stripe = self.hasher.hash_one(key.bytes()) as usize % STRIPES;
         self.stripes[stripe]
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn get(&self, key: Slice) -> io::Result<Option<Slice>> {
-        let recent = self.recent.get(&key);
-        if recent.is_some() {
-            return Ok(recent);
-        }
-        let _locked = self.lock(&key);
-        let found = self.search(&key)?;
-        if let Some(value) = &found {
-            // A copy: the value shares a block with others, which must not stay in memory because of it.
-            self.recent.put(key, Slice::new(value));
+    /// Reads a record from the tree, and caches it.
+    fn load(&self, partition: u32, key: Key<'_>) -> io::Result<Option<Slice>> {
+        let _locked = self.lock(key);
+        let found = self.search(partition, key)?;
+        if let Some(stored) = &found {
+            self.recent.put(partition, key, self.tag.decode(stored));
         }
         Ok(found)
     }
 
-    fn search(&self, key: &[u8]) -> io::Result<Option<Slice>> {
-        self.tree.get(key, SeqNo::MAX).map_err(system)
+    fn search(&self, partition: u32, key: Key<'_>) -> io::Result<Option<Slice>> {
+        self.tree
+            .get(tree_key(partition, &key), SeqNo::MAX)
+            .map_err(system)
     }
 
-    fn put(&self, key: Slice, value: &[u8]) {
-        let stored = self.tag.encode(Record::plain(value));
-        let _locked = self.lock(&key);
-        if !self.recent.contains(&key) {
+    fn put(&self, partition: u32, key: Key<'_>, value: &[u8]) {
+        let record = Record::plain(value);
+        let stored = self.tag.encode(record);
+        let _locked = self.lock(key);
+        self.insert(tree_key(partition, &key), stored);
+        if !self.recent.put(partition, key, record) {
             self.records.fetch_add(1, Relaxed);
         }
-        self.insert(key, stored);
     }
 
     /// Removes a record, and returns its version and deadline.
-    fn remove(&self, key: Slice) -> io::Result<Option<Meta>> {
-        let _locked = self.lock(&key);
-        let found = self.find(&key)?;
+    fn remove(&self, partition: u32, key: Key<'_>) -> io::Result<Option<Meta>> {
+        let _locked = self.lock(key);
+        let found = self
+            .find(partition, key, &mut Vec::new())?
+            .map(|record| record.meta);
         if found.is_some() {
-            self.insert_tombstone(key);
+            self.insert_tombstone(partition, key);
         }
-        Ok(found.map(|stored| self.tag.decode(&stored).meta))
+        Ok(found)
     }
 
-    /// The caller of this and of the next two functions has locked the key.
-    fn find(&self, key: &Slice) -> io::Result<Option<Slice>> {
-        self.recent
-            .get(key)
-            .map_or_else(|| self.search(key), |recent| Ok(Some(recent)))
+    /// Copies a record into `buffer`. The caller of this and of the next two functions has locked the key.
+    fn find<'b>(
+        &self,
+        partition: u32,
+        key: Key<'_>,
+        buffer: &'b mut Vec<u8>,
+    ) -> io::Result<Option<Record<'b>>> {
+        if let Some(Record { meta, .. }) = self.recent.get(partition, key, buffer) {
+            return Ok(Some(Record {
+                value: buffer,
+                meta,
+            }));
+        }
+        let stored = self.search(partition, key)?;
+        Ok(stored.map(|stored| self.tag.decode(&stored).copy_into(buffer)))
     }
 
     fn insert(&self, key: Slice, stored: Slice) {
-        let number = self.numbers.next();
-        let (bytes, _) = self.tree.insert(key.clone(), stored.clone(), number);
-        self.recent.put(key, stored);
+        let (bytes, _) = self.tree.insert(key, stored, self.numbers.next());
         self.unflushed_bytes.fetch_add(bytes, Relaxed);
     }
 
-    fn insert_tombstone(&self, key: Slice) {
+    fn insert_tombstone(&self, partition: u32, key: Key<'_>) {
         self.records.fetch_sub(1, Relaxed);
         self.deletes.fetch_add(1, Relaxed);
-        self.recent.remove(&key);
-        let (bytes, _) = self.tree.remove(key, self.numbers.next());
+        self.recent.remove(partition, key);
+        let (bytes, _) = self
+            .tree
+            .remove(tree_key(partition, &key), self.numbers.next());
         self.unflushed_bytes.fetch_add(bytes, Relaxed);
     }
 
@@ -250,9 +261,9 @@ impl Lsm {
             };
             return answers.answer(placed.position, answer) && count(answer, counters);
         }
-        let key = tree_key(placed.partition, &key);
+        let partition = placed.partition;
         if let Operation::Get { .. } = placed.operation {
-            let found = self.get(key);
+            let found = self.load(partition, key);
             let answer = match &found {
                 Ok(Some(stored)) => match self.tag.decode(stored) {
                     record if delegate.is_expired(record.meta) => {
@@ -272,10 +283,10 @@ impl Lsm {
         }
         let answer = match placed.operation {
             Operation::Put { value, .. } => {
-                self.put(key, value);
+                self.put(partition, key, value);
                 Answer::Stored
             }
-            _ => match self.remove(key) {
+            _ => match self.remove(partition, key) {
                 Ok(old) => Answer::Deleted {
                     existed: old.is_some_and(|old| !delegate.is_expired(old)),
                 },
@@ -395,9 +406,13 @@ impl Engine for Lsm {
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
-        let mut fits =
-            |placed: &WindowOperation<'_>| self.execute(placed, answers, counters, delegate);
-        window.iter().take_while(|placed| fits(placed)).count()
+        self.recent.apply(
+            window,
+            answers,
+            counters,
+            delegate,
+            |placed, answers, counters, delegate| self.execute(placed, answers, counters, delegate),
+        )
     }
 
     fn modify<'b>(
@@ -413,19 +428,21 @@ impl Engine for Lsm {
                 Effect::Keep | Effect::Remove => Ok(()),
             };
         }
-        let key = tree_key(partition, &key);
-        let _locked = self.lock(&key);
-        let found = self.find(&key).map_err(|error| unreadable(&error))?;
+        let _locked = self.lock(key);
+        let found = self
+            .find(partition, key, buffer)
+            .map_err(|error| unreadable(&error))?;
         let is_new = found.is_none();
-        match decide(found.map(|stored| self.tag.decode(&stored).copy_into(buffer))) {
+        match decide(found) {
             Effect::Keep => {}
             Effect::Remove if is_new => {}
-            Effect::Remove => self.insert_tombstone(key),
+            Effect::Remove => self.insert_tombstone(partition, key),
             Effect::Write(record) => {
                 if is_new {
                     self.records.fetch_add(1, Relaxed);
                 }
-                self.insert(key, self.tag.encode(record));
+                self.insert(tree_key(partition, &key), self.tag.encode(record));
+                self.recent.put(partition, key, record);
                 self.earliest_deadline(partition)
                     .cover(record.meta.deadline);
             }
@@ -508,7 +525,7 @@ impl Exportable for Lsm {
     /// # Panics
     /// When the key is longer than [`DiskEngine::key_bytes_max`].
     fn import(&self, partition: u32, key: &[u8], value: &[u8]) -> Result<(), OutOfMemory> {
-        self.put(tree_key(partition, key), value);
+        self.put(partition, key.into(), value);
         Ok(())
     }
 
@@ -522,7 +539,8 @@ impl Exportable for Lsm {
 
     fn clear(&self, partition: u32) {
         for record in self.records_from(partition, tree_key(partition, &[])) {
-            let removed = record.and_then(|(key, _)| self.remove(key));
+            let removed =
+                record.and_then(|(key, _)| self.remove(partition, key[size_of::<u16>()..].into()));
             removed.expect("the engine's files are readable");
         }
     }

@@ -1,51 +1,207 @@
-//! A cache of the records that were written or read last: a get that finds its record here searches neither tables nor files.
+//! A cache of the records that are written or read most: a get that finds its record here searches neither tables nor files.
+//!
+//! It is a store of the engine `partitioned`, so its hits take no lock, and their cache misses overlap. It evicts as a server with
+//! `--when-full` does.
 
-use ahash::RandomState;
-use lsm_tree::Slice;
-use quick_cache::Weighter;
-use quick_cache::sync::{Cache, DefaultLifecycle};
+use std::sync::OnceLock;
 
-/// The approximate overhead of a record, besides its key and value.
-const ENTRY_BYTES: u64 = 128;
-/// The record size that the cache is laid out for; other sizes only make it less even.
-const TYPICAL_BYTES: u64 = ENTRY_BYTES + 128;
+use batchkv_protocol::record::{Effect, Record};
+use batchkv_protocol::{AnswerSink, Counters, Key};
 
-/// Callers lock a key's stripe before they insert or remove its record here.
-pub(super) struct RecordCache(Cache<Slice, Slice, Bytes, RandomState>);
+use crate::engine::{Delegate, Engine, WindowOperation};
+use crate::eviction::{EvictionPolicy, Evictor};
+use crate::partitioned::Partitioned;
 
-#[derive(Clone)]
-struct Bytes;
+/// The address space of a store has room for twice as much.
+const BYTES_MAX: u64 = 32 << 30;
+/// A record may take one part in this many of the cache. A longer one would evict too many others.
+const RECORD_SHARE: u64 = 16;
 
-impl Weighter<Slice, Slice> for Bytes {
-    fn weight(&self, key: &Slice, value: &Slice) -> u64 {
-        ENTRY_BYTES + (key.len() + value.len()) as u64
-    }
+/// Callers lock a key's stripe before they insert or remove its record here. Evictions need no such lock.
+pub(super) struct RecordCache {
+    records: Partitioned,
+    partitions: u32,
+    bytes_max: u64,
+    /// Set once the cache is half full. Until then, the evictor's scores would only cost time and memory.
+    evictor: OnceLock<Evictor>,
 }
 
 impl RecordCache {
-    pub(super) fn within(bytes: u64) -> Self {
-        let records = (bytes / TYPICAL_BYTES) as usize;
-        let (hasher, lifecycle) = (RandomState::new(), DefaultLifecycle::default());
-        Self(Cache::with(records, bytes, Bytes, hasher, lifecycle))
+    /// The cache exceeds `bytes` only if its empty tables would take more than half of them.
+    pub(super) fn within(bytes: u64, partitions: u32) -> Self {
+        let bytes = bytes.min(BYTES_MAX);
+        let records = Partitioned::as_cache(partitions, bytes as usize);
+        Self {
+            bytes_max: bytes.max(2 * records.memory_bytes()),
+            records,
+            partitions,
+            evictor: OnceLock::new(),
+        }
     }
 
-    pub(super) fn get(&self, key: &Slice) -> Option<Slice> {
-        self.0.get(key)
+    /// See [`Partitioned::apply_cached`].
+    pub(super) fn apply<A: AnswerSink>(
+        &self,
+        operations: &[WindowOperation<'_>],
+        answers: &mut A,
+        counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
+        execute: impl Fn(&WindowOperation<'_>, &mut A, &mut Counters, &mut dyn Delegate<A>) -> bool,
+    ) -> usize {
+        let applied = self
+            .records
+            .apply_cached(operations, answers, counters, delegate, execute);
+        if let Some(evictor) = self.evictor.get() {
+            evictor.count_uses(&operations[..applied]);
+        }
+        applied
     }
 
-    pub(super) fn contains(&self, key: &Slice) -> bool {
-        self.0.contains_key(key)
+    /// Copies the key's record into `buffer`.
+    pub(super) fn get<'b>(
+        &self,
+        partition: u32,
+        key: Key<'_>,
+        buffer: &'b mut Vec<u8>,
+    ) -> Option<Record<'b>> {
+        let mut found = None;
+        let _cannot_fail = self.records.modify(partition, key, buffer, |cached| {
+            found = cached;
+            Effect::Keep
+        });
+        found
     }
 
-    pub(super) fn put(&self, key: Slice, value: Slice) {
-        self.0.insert(key, value);
+    /// Returns whether the key had a record here. It has the new one afterwards, or none.
+    pub(super) fn put(&self, partition: u32, key: Key<'_>, record: Record<'_>) -> bool {
+        let bytes = (key.len() + record.value.len()) as u64;
+        if bytes > self.bytes_max / RECORD_SHARE {
+            return self.remove(partition, key);
+        }
+        self.make_room(bytes);
+        self.records.cache(partition, key, record)
     }
 
-    pub(super) fn remove(&self, key: &Slice) {
-        self.0.remove(key);
+    /// Returns whether the key had a record here.
+    pub(super) fn remove(&self, partition: u32, key: Key<'_>) -> bool {
+        self.records.uncache(partition, key)
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.0.weight()
+        self.records.memory_bytes()
+    }
+
+    fn make_room(&self, bytes: u64) {
+        if self.records.memory_bounds().memory_bytes + bytes < self.bytes_max / 2 {
+            return;
+        }
+        let evictor = self
+            .evictor
+            .get_or_init(|| Evictor::new(EvictionPolicy::Any, self.bytes_max));
+        while evictor.lacks_room(&self.records, bytes) {
+            let sampled = evictor.sample_victims(&self.records, self.partitions, 0);
+            let listed = || evictor.list_victims(&self.records, 0..self.partitions, 0);
+            let Some((partition, keys)) = sampled.or_else(listed) else {
+                return;
+            };
+            for (key, _) in keys.iter() {
+                self.remove(partition, key.into());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use batchkv_protocol::{AnswerBuffer, Operation, Position};
+
+    use super::*;
+    use crate::engine::PlainOnly;
+
+    const CACHE_BYTES: u64 = 2 << 20;
+    const PARTITIONS: u32 = 4;
+
+    /// Gets a key as the engine does, and caches a value of `value_bytes` after a miss. Returns whether it was a hit.
+    fn read(cache: &RecordCache, number: u32, value_bytes: usize) -> bool {
+        let key = number.to_le_bytes();
+        let get = WindowOperation {
+            position: Position {
+                group: 0,
+                operation: 0,
+            },
+            partition: number % PARTITIONS,
+            operation: Operation::Get { key: (&key).into() },
+        };
+        let mut counters = Counters::default();
+        let clock = &mut PlainOnly { now: 0 };
+        cache.apply(
+            &[get],
+            &mut AnswerBuffer::new(0),
+            &mut counters,
+            clock,
+            |placed, _, _, _| {
+                let value = vec![1; value_bytes];
+                cache.put(
+                    placed.partition,
+                    placed.operation.key(),
+                    Record::plain(&value),
+                );
+                true
+            },
+        );
+        counters.hits == 1
+    }
+
+    #[test]
+    fn records_that_fit_all_stay() {
+        let cache = RecordCache::within(CACHE_BYTES, PARTITIONS);
+        let records = 0..(CACHE_BYTES / 256) as u32;
+        assert!(!records.clone().any(|number| read(&cache, number, 128)));
+        assert!(records.clone().all(|number| read(&cache, number, 128)));
+    }
+
+    #[test]
+    fn a_scan_of_other_keys_leaves_the_hot_records() {
+        const HOT_RECORDS: u32 = 500;
+        let cache = RecordCache::within(CACHE_BYTES, PARTITIONS);
+        let mut hot_misses = 0;
+        for number in HOT_RECORDS..100_000 {
+            read(&cache, number, 128);
+            hot_misses += u32::from(!read(&cache, number % HOT_RECORDS, 128));
+        }
+        assert!(hot_misses < 2 * HOT_RECORDS, "{hot_misses} misses");
+    }
+
+    #[test]
+    fn the_cache_stays_full_and_within_its_bytes_when_the_lengths_of_values_change() {
+        let cache = RecordCache::within(CACHE_BYTES, PARTITIONS);
+        let mut numbers = 0..;
+        for value_bytes in [16, 1000, 100_000, 128, 5000] {
+            for number in numbers
+                .by_ref()
+                .take(3 * CACHE_BYTES as usize / (value_bytes + 32))
+            {
+                read(&cache, number, value_bytes);
+                assert!(
+                    cache.bytes() <= CACHE_BYTES,
+                    "{} with values of {value_bytes}",
+                    cache.bytes()
+                );
+            }
+            assert!(
+                cache.bytes() > CACHE_BYTES / 2,
+                "{} with values of {value_bytes}",
+                cache.bytes()
+            );
+        }
+    }
+
+    #[test]
+    fn a_value_that_is_too_long_removes_the_cached_one() {
+        let cache = RecordCache::within(CACHE_BYTES, PARTITIONS);
+        assert!(!cache.put(0, "key".into(), Record::plain(b"old")));
+        let long = vec![1; (CACHE_BYTES / RECORD_SHARE) as usize];
+        assert!(cache.put(0, "key".into(), Record::plain(&long)));
+        assert_eq!(cache.get(0, "key".into(), &mut Vec::new()), None);
     }
 }

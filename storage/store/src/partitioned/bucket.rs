@@ -88,14 +88,9 @@ impl<'s> Guard<'s> {
         loop {
             let version = head[VERSION].load(Relaxed);
             if is_stable(version)
-                && head[VERSION]
-                    .compare_exchange_weak(version, version + 1, Acquire, Relaxed)
-                    .is_ok()
+                && let Some(guard) = Self::lock_unchanged(head, version)
             {
-                // A thread that sees a word written after this fence also sees the even version.
-                fence(Release);
-                let version = version + 1;
-                return Some(Self { head, version });
+                return Some(guard);
             }
             if version == RETIRED {
                 return None;
@@ -106,6 +101,19 @@ impl<'s> Guard<'s> {
             );
             wait(&mut rounds);
         }
+    }
+
+    /// Locks the bucket if it still has the stable `version`. All data that was read since that version is then still true.
+    #[inline(always)]
+    pub(super) fn lock_unchanged(head: &'s Line, version: u64) -> Option<Self> {
+        let locked = head[VERSION].compare_exchange(version, version + 1, Acquire, Relaxed);
+        if locked.is_err() {
+            return None;
+        }
+        // A thread that sees a word written after this fence also sees the even version.
+        fence(Release);
+        let version = version + 1;
+        Some(Self { head, version })
     }
 
     /// Locks the retired bucket that this one splits into. It continues with this bucket's version.

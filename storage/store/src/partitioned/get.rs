@@ -5,13 +5,16 @@ use super::table::{Finding, Lookup};
 use super::words::copy_out;
 use super::{DISTURBED_MAX, Partitioned};
 use crate::engine::Delegate;
-use batchkv_protocol::{Answer, AnswerSink, Counters, Position};
+use batchkv_protocol::{AnswerSink, Counters, Position};
 
-/// A get has found an expired record, and is not answered yet.
-pub(super) struct Expired;
+/// Why a get is not answered yet.
+pub(super) enum NoValue {
+    Absent,
+    Expired,
+}
 
 impl Partitioned {
-    /// Answers a get, and returns whether the answer has room.
+    /// Answers a get with its value, and returns whether the answer has room.
     pub(super) fn get<'s, A: AnswerSink>(
         &'s self,
         lookup: &mut Lookup<'s, '_>,
@@ -19,7 +22,7 @@ impl Partitioned {
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
-    ) -> Result<bool, Expired> {
+    ) -> Result<bool, NoValue> {
         let mut disturbed = 0;
         while disturbed < DISTURBED_MAX {
             lookup.search(&self.slab);
@@ -44,26 +47,25 @@ impl Partitioned {
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
-    ) -> Option<Result<bool, Expired>> {
-        let mark = answers.mark();
-        let fits = match lookup.finding {
+    ) -> Option<Result<bool, NoValue>> {
+        let locator = match lookup.finding {
             Finding::Unknown => return None,
-            Finding::Absent => answers.answer(position, Answer::Missing),
-            Finding::Present(Slot { locator, .. }) => {
-                let (meta, words) = locator.record(&self.slab, lookup.key.block_words());
-                if delegate.is_expired(meta) {
-                    return lookup.is_current().then_some(Err(Expired));
-                }
-                let room = answers.value(position, locator.value_bytes());
-                room.map(|room| copy_out(words, room)).is_some()
-            }
+            Finding::Absent => return lookup.is_current().then_some(Err(NoValue::Absent)),
+            Finding::Present(Slot { locator, .. }) => locator,
         };
+        let (meta, words) = locator.record(&self.slab, lookup.key.block_words());
+        if delegate.is_expired(meta) {
+            return lookup.is_current().then_some(Err(NoValue::Expired));
+        }
+        let mark = answers.mark();
+        let room = answers.value(position, locator.value_bytes());
+        let fits = room.map(|room| copy_out(words, room)).is_some();
         if !lookup.is_current() {
             answers.rewind(mark);
             return None;
         }
-        counters.gets += u64::from(fits);
-        if fits && matches!(lookup.finding, Finding::Present(_)) {
+        if fits {
+            counters.gets += 1;
             counters.hits += 1;
             answers.refer(lookup.key.word);
         }

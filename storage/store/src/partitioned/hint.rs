@@ -1,9 +1,10 @@
 //! The first two stages of a window: they find the likely place of each record, and prefetch it. Nothing here waits for a thread.
 
 use super::Partitioned;
-use super::bucket;
+use super::bucket::{self, Guard};
 use super::key::Key;
 use super::locator::Locator;
+use super::slab::BLOCK_START_BYTES;
 use super::words::Line;
 use crate::engine::{WINDOW_OPERATIONS, WindowOperation};
 use crate::system::prefetch;
@@ -28,7 +29,7 @@ pub(super) struct Hint<'s, 'k> {
 /// One hint for each operation of a window, then `None`.
 pub(super) type Hints<'s, 'k> = [Option<Hint<'s, 'k>>; WINDOW_OPERATIONS];
 
-impl Hint<'_, '_> {
+impl<'s> Hint<'s, '_> {
     /// Whether the record is still there, and all data that was read from it is still true.
     #[inline(always)]
     pub(super) fn is_current(&self) -> bool {
@@ -40,6 +41,12 @@ impl Hint<'_, '_> {
     pub(super) fn refresh(&mut self) -> bool {
         self.version != NO_VERSION
             && (self.is_current() || self.look(bucket::version(self.head), self.head))
+    }
+
+    /// Locks the bucket if the hint is still current. [`refresh`](Self::refresh) has returned `true`.
+    #[inline(always)]
+    pub(super) fn lock(&self) -> Option<Guard<'s>> {
+        Guard::lock_unchanged(self.head, self.version)
     }
 
     /// Searches one line of the bucket, whose `version` was read before. Returns whether it has found a slot.
@@ -100,6 +107,18 @@ impl Partitioned {
             if let Some(hint) = &mut hints[number] {
                 self.follow(hint);
             }
+        }
+    }
+
+    /// Call it before the operation of `hint` is executed. If its value is long, this prefetches the whole value of one of the
+    /// `later` operations. A window's long values together would not fit into the first-level cache.
+    #[inline(always)]
+    pub(super) fn prefetch_long_value(&self, hint: &Hint<'_, '_>, later: &[Option<Hint<'_, '_>>]) {
+        if hint.locator.short_bytes() > BLOCK_START_BYTES
+            && let [_, Some(ahead), ..] = later
+        {
+            self.slab
+                .prefetch_block_rest(ahead.locator.unit(), ahead.block_bytes());
         }
     }
 

@@ -57,6 +57,8 @@
 //! the allocator's locks each time: a refused one, and one whose block exceeds an eighth of a thread's cache.
 
 mod address_space;
+#[cfg(feature = "lsm")]
+mod as_cache;
 mod bucket;
 mod compaction;
 mod export;
@@ -89,6 +91,7 @@ use key::{Key, Secrets};
 use record_count::RecordCount;
 use slab::Slab;
 use table::{Lookup, Table};
+use window::in_windows;
 
 /// The number of disturbed reads after which the reader locks the bucket.
 const DISTURBED_MAX: u32 = 64;
@@ -116,7 +119,10 @@ impl Partitioned {
     /// continue to work.
     #[must_use]
     pub fn new(partitions: u32, memory_bytes_max: Option<u64>) -> Self {
-        let slab = Slab::new(memory_bytes_max);
+        Self::with_slab(partitions, Slab::new(memory_bytes_max))
+    }
+
+    fn with_slab(partitions: u32, slab: Slab) -> Self {
         let table_bits = TABLES_MIN.div_ceil(partitions).next_power_of_two().ilog2();
         Self {
             tables: RecordCount::for_each((partitions as usize) << table_bits)
@@ -137,6 +143,11 @@ impl Partitioned {
     fn table(&self, partition: u32, hash: u64) -> &Table {
         let of_partition = hash.rotate_left(self.table_bits) & self.table_mask();
         &self.tables[(partition as usize) << self.table_bits | of_partition as usize]
+    }
+
+    #[inline(always)]
+    fn lookup<'k>(&self, partition: u32, key: Key<'k>) -> Lookup<'_, 'k> {
+        Lookup::new(&self.slab, self.table(partition, key.hash), key)
     }
 
     #[inline(always)]
@@ -167,19 +178,13 @@ impl Engine for Partitioned {
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
-        let mut applied = 0;
-        for window in window.chunks(WINDOW_OPERATIONS) {
-            let executed = if answers.takes_repeats() {
+        in_windows(window, |window| {
+            if answers.takes_repeats() {
                 with_best_instructions!(self.apply_repeating(window, answers, counters, delegate))
             } else {
                 with_best_instructions!(self.apply_window(window, answers, counters, delegate))
-            };
-            applied += executed;
-            if executed < window.len() {
-                break;
             }
-        }
-        applied
+        })
     }
 
     #[inline]
@@ -191,7 +196,7 @@ impl Engine for Partitioned {
         decide: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
     ) -> Result<(), Refusal> {
         let key = Key::new(key, &self.secrets);
-        let mut lookup = Lookup::new(&self.slab, self.table(partition, key.hash), key);
+        let mut lookup = self.lookup(partition, key);
         let deadline = self.modify_record(&mut lookup, buffer, decide)?;
         self.deadlines[partition as usize].cover(deadline);
         Ok(())
@@ -279,9 +284,7 @@ impl Exportable for Partitioned {
     }
 
     fn import(&self, partition: u32, key: &[u8], value: &[u8]) -> Result<(), OutOfMemory> {
-        let key = Key::new(key.into(), &self.secrets);
-        let table = self.table(partition, key.hash);
-        self.put(&mut Lookup::new(&self.slab, table, key), value)
+        self.put(partition, Key::new(key.into(), &self.secrets), value)
     }
 
     fn records(&self, partition: u32) -> u64 {

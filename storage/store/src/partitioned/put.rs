@@ -2,6 +2,7 @@
 
 use super::Partitioned;
 use super::bucket::{self, Guard, Slot};
+use super::hint::Hint;
 use super::key::Key;
 use super::locator::{Locator, stored_bytes, write_record};
 use super::slab::{Block, Limit};
@@ -17,12 +18,40 @@ use std::sync::atomic::Ordering::Relaxed;
 const LONG_BLOCK_BYTES_MIN: usize = 4 << 10;
 
 impl Partitioned {
-    pub(super) fn put<'s>(
-        &'s self,
-        lookup: &mut Lookup<'s, '_>,
+    /// Overwrites the plain value that `hint` points to, if `value` has the same length. No locator and no count changes then.
+    /// Returns `false` if it has written nothing.
+    #[inline(always)]
+    pub(super) fn overwrite_hinted(&self, hint: &mut Hint<'_, '_>, value: &[u8]) -> bool {
+        if !hint.refresh() {
+            return false;
+        }
+        let Hint { key, locator, .. } = *hint;
+        let has_same_length = !locator.has_meta() && locator.value_bytes() == value.len();
+        if !has_same_length || key.block_bytes(value.len()) >= LONG_BLOCK_BYTES_MIN {
+            return false;
+        }
+        if !key.is_inline() && !key.begins(self.slab.words(locator.unit())) {
+            return false;
+        }
+        let Some(_guard) = hint.lock() else {
+            return false;
+        };
+        copy_in(
+            value,
+            self.slab.words_after(locator.unit(), key.block_words()),
+        );
+        true
+    }
+
+    #[inline(never)]
+    pub(super) fn put(
+        &self,
+        partition: u32,
+        key: Key<'_>,
         value: &[u8],
     ) -> Result<(), OutOfMemory> {
-        let (key, record) = (lookup.key, Record::plain(value));
+        let lookup = &mut self.lookup(partition, key);
+        let record = Record::plain(value);
         let is_long = key.block_bytes(value.len()) >= LONG_BLOCK_BYTES_MIN;
         // Without memory for a new block, the value may still fit into the old one.
         let written = if is_long {
@@ -68,7 +97,7 @@ impl Partitioned {
     /// Stores the record in the locked bucket, as the block `written` if there is one.
     // Inlined with its parts, so that a plain put has no code for versions and deadlines.
     #[inline(always)]
-    fn store(
+    pub(super) fn store(
         &self,
         lookup: &Lookup<'_, '_>,
         guard: Guard<'_>,

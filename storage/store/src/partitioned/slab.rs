@@ -41,6 +41,11 @@ const LINE_CLASS: usize = class_of(LINE_BYTES);
 /// The most blocks that are taken or returned under one acquisition of their class's lock.
 const BATCH_BLOCKS_MAX: usize = 128;
 
+/// A window prefetches this much of each block before it executes anything.
+pub(super) const BLOCK_START_BYTES: usize = 4 * LINE_BYTES;
+/// Beyond this length, a copy lasts long enough for the processor's own prefetcher.
+const PREFETCH_BYTES_MAX: usize = 2 << 10;
+
 /// Freed spans stay resident up to this share of the memory in use, between [`IDLE_BYTES_MIN`] and the maximum below.
 const IDLE_SHARE: usize = 32;
 const IDLE_BYTES_MAX: usize = 32 << 20;
@@ -161,7 +166,13 @@ struct ByteCounts {
 
 impl Slab {
     pub(super) fn new(memory_bytes_max: Option<u64>) -> Self {
-        let words = reserve_words();
+        Self::with_address_space(usize::MAX, memory_bytes_max)
+    }
+
+    /// Reserves at most `address_bytes`, but no less than [`UNITS_MIN`].
+    pub(super) fn with_address_space(address_bytes: usize, memory_bytes_max: Option<u64>) -> Self {
+        let units = (address_bytes / UNIT_BYTES).clamp(UNITS_MIN, UNITS_MAX);
+        let words = reserve_words(units.next_power_of_two());
         let class = |class| SizeClass(SharedMutex::new(Spans::new(class_units(class))));
         Self {
             classes: (0..CLASSES).map(class).collect(),
@@ -220,15 +231,26 @@ impl Slab {
         prefetch(&self.words, unit as usize * UNIT_BYTES);
     }
 
-    /// Prefetches the first `bytes` from `unit` on, up to four lines' worth. The processor prefetches the rest by itself.
+    /// Prefetches the first `bytes` from `unit` on, up to [`BLOCK_START_BYTES`].
     /// Prefetching only a value's first line makes a get a third slower.
     #[inline(always)]
     pub(super) fn prefetch_block(&self, unit: u32, bytes: usize) {
         // Always five addresses, at most a line apart: no branch depends on the length. A block ends with a whole unit, so the
         // rounding loses no line.
-        let step = bytes.wrapping_sub(1).min(4 * LINE_BYTES - 1) / 4;
+        let step = bytes.wrapping_sub(1).min(BLOCK_START_BYTES - 1) / 4;
         for part in 0..=4 {
             prefetch(&self.words, unit as usize * UNIT_BYTES + part * step);
+        }
+    }
+
+    /// Prefetches the lines that [`prefetch_block`](Self::prefetch_block) leaves out, up to [`PREFETCH_BYTES_MAX`].
+    #[inline(always)]
+    pub(super) fn prefetch_block_rest(&self, unit: u32, bytes: usize) {
+        let start = unit as usize * UNIT_BYTES;
+        let first_line = (start + BLOCK_START_BYTES).next_multiple_of(LINE_BYTES);
+        let end = start + bytes.min(PREFETCH_BYTES_MAX);
+        for line in (first_line..end).step_by(LINE_BYTES) {
+            prefetch(&self.words, line);
         }
     }
 
@@ -394,12 +416,12 @@ impl Slab {
     }
 }
 
-/// Reserves as many units as the system allows: it may limit a process's address space, or account for all of it.
+/// Reserves up to `units_max` units, as the system allows: it may limit a process's address space, or account for all of it.
 ///
 /// # Panics
 /// When the system provides almost none.
-fn reserve_words() -> Words {
-    let halves = iter::successors(Some(UNITS_MAX), |units| Some(units / 2));
+fn reserve_words(units_max: usize) -> Words {
+    let halves = iter::successors(Some(units_max), |units| Some(units / 2));
     let mut sizes = halves.take_while(|units| *units >= UNITS_MIN);
     let words = sizes.find_map(|units| Words::zeroed(units * UNIT_WORDS).ok());
     words.expect("the system has no 64 MiB of address space left for a store")

@@ -38,6 +38,29 @@ fn a_long_key_whose_hash_is_0_is_found_only_where_it_is() {
     assert!(matches!(lookup.finding, Finding::Present(_)));
 }
 
+#[test]
+fn a_put_leaves_the_record_of_another_long_key_with_its_hash_alone() {
+    let store = Partitioned::new(1, None);
+    let put = WindowOperation {
+        position: Position {
+            group: 0,
+            operation: 0,
+        },
+        partition: 0,
+        operation: Operation::Put {
+            key: "the first long key".into(),
+            value: b"new",
+        },
+    };
+    let other = Key {
+        bytes: b"the other long key",
+        ..Key::new(put.operation.key(), &store.secrets)
+    };
+    store.put(0, other, b"old").unwrap();
+    store.apply(&[put], &mut AnswerBuffer::new(0), &mut Counters::default());
+    assert_eq!(store.usage().records, 2);
+}
+
 /// A read that runs during a write may return any word.
 #[test]
 fn a_locator_that_leads_nowhere_is_no_harm() {
@@ -160,12 +183,7 @@ fn a_get_does_not_take_the_record_of_another_key_with_its_hash() {
         bytes: b"some other key",
         ..Key::new(wanted, &store.secrets)
     };
-    store
-        .put(
-            &mut Lookup::new(&store.slab, store.table(0, other.hash), other),
-            b"value",
-        )
-        .unwrap();
+    store.put(0, other, b"value").unwrap();
     let placed = WindowOperation {
         position: Position {
             group: 0,

@@ -1,17 +1,17 @@
 //! Executes the operations of a window in stages, so that their cache misses overlap.
 //!
 //! The first stage finds and prefetches each key's bucket, the second prefetches its record's block, and the last executes the
-//! operations. Between the stages each operation has a [`Hint`]. Most gets need nothing else; where a hint does not suffice,
+//! operations. Between the stages each operation has a [`Hint`]. Most gets and puts need nothing else; where a hint does not suffice,
 //! the operation looks its key up again, in lines that are cached by then.
 
 use super::Partitioned;
+use super::get::NoValue;
 use super::hint::{Hint, ones};
 use super::key::Key;
-use super::table::Lookup;
 use super::words::{LINE_BYTES, copy_out};
 use crate::engine::{Delegate, WINDOW_OPERATIONS, WindowOperation, answer_delete, answer_put};
 use crate::system::prefetch;
-use batchkv_protocol::{AnswerSink, Counters, Operation};
+use batchkv_protocol::{Answer, AnswerSink, Counters, Operation};
 
 /// The buffer of answers is larger than the first-level cache, so a get prefetches the place of later answers.
 const ANSWERS_AHEAD_BYTES: usize = 6 * LINE_BYTES;
@@ -28,17 +28,51 @@ impl Partitioned {
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
+        self.apply_window_by(
+            window,
+            answers,
+            counters,
+            delegate,
+            #[inline(always)]
+            |hint, placed, answers, counters, delegate| {
+                self.execute(hint, placed, answers, counters, delegate)
+            },
+        )
+    }
+
+    /// As [`apply_window`](Self::apply_window), but answers only the gets whose hints suffice. `execute` gets all other operations,
+    /// and returns whether the answer has room.
+    #[inline(always)]
+    pub(super) fn apply_window_by<A: AnswerSink>(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut A,
+        counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
+        execute: impl Fn(
+            &mut Hint<'_, '_>,
+            &WindowOperation<'_>,
+            &mut A,
+            &mut Counters,
+            &mut dyn Delegate<A>,
+        ) -> bool,
+    ) -> usize {
         let mut hints = [None; WINDOW_OPERATIONS];
         self.stage(window.iter(), &mut hints);
         let mut now = UNKNOWN_TIME;
-        for (executed, (hint, placed)) in hints.iter_mut().zip(window).enumerate() {
-            let Some(hint) = hint else { break };
+        let mut unused = &mut hints[..];
+        for (executed, placed) in window.iter().enumerate() {
+            let [Some(hint), later @ ..] = unused else {
+                break;
+            };
+            self.prefetch_long_value(hint, later);
             if self.read_hinted(hint, placed, answers, &mut now, delegate) {
                 counters.gets += 1;
                 counters.hits += 1;
-            } else if !self.execute(&hint.key, placed, answers, counters, delegate) {
+            } else if !execute(hint, placed, answers, counters, delegate) {
                 return executed;
             }
+            unused = later;
         }
         window.len()
     }
@@ -71,7 +105,7 @@ impl Partitioned {
                 if is_last {
                     counters.gets += 1;
                     counters.hits += 1;
-                } else if !self.execute(&hint.key, placed, answers, counters, delegate) {
+                } else if !self.execute(hint, placed, answers, counters, delegate) {
                     return executed;
                 }
                 executed += 1;
@@ -122,9 +156,36 @@ impl Partitioned {
         is_answered
     }
 
-    /// Applies any operation without its hint, and returns whether the answer has room.
-    #[inline(never)]
+    /// Applies any operation, and returns whether the answer has room.
+    #[inline(always)]
     fn execute<A: AnswerSink>(
+        &self,
+        hint: &mut Hint<'_, '_>,
+        placed: &WindowOperation<'_>,
+        answers: &mut A,
+        counters: &mut Counters,
+        delegate: &mut dyn Delegate<A>,
+    ) -> bool {
+        let Operation::Put { value, .. } = placed.operation else {
+            return self.execute_other(&hint.key, placed, answers, counters, delegate);
+        };
+        answer_put(
+            placed.position,
+            answers,
+            counters,
+            #[inline(always)]
+            || {
+                if self.overwrite_hinted(hint, value) {
+                    return Ok(());
+                }
+                self.put(placed.partition, hint.key, value)
+            },
+        )
+    }
+
+    /// As [`execute`](Self::execute), for any operation but a put. It looks the key up again.
+    #[inline(never)]
+    fn execute_other<A: AnswerSink>(
         &self,
         key: &Key<'_>,
         placed: &WindowOperation<'_>,
@@ -136,22 +197,40 @@ impl Partitioned {
             return delegate.execute(placed, answers, counters);
         }
         let position = placed.position;
-        let table = self.table(placed.partition, key.hash);
-        let lookup = &mut Lookup::new(&self.slab, table, *key);
-        match placed.operation {
-            Operation::Get { .. } => {
-                let fits = self.get(lookup, position, answers, counters, delegate);
-                fits.unwrap_or_else(|_expired| delegate.execute(placed, answers, counters))
-            }
-            Operation::Put { value, .. } => {
-                answer_put(position, answers, counters, || self.put(lookup, value))
-            }
-            _delete => answer_delete(position, answers, counters, || {
+        let lookup = &mut self.lookup(placed.partition, *key);
+        if let Operation::Delete { .. } = placed.operation {
+            return answer_delete(position, answers, counters, || {
                 self.remove(lookup)
                     .is_some_and(|old| !delegate.is_expired(old))
-            }),
+            });
+        }
+        match self.get(lookup, position, answers, counters, delegate) {
+            Ok(fits) => fits,
+            Err(NoValue::Expired) => delegate.execute(placed, answers, counters),
+            Err(NoValue::Absent) => {
+                let fits = answers.answer(position, Answer::Missing);
+                counters.gets += u64::from(fits);
+                fits
+            }
         }
     }
+}
+
+/// Passes `operations` to `apply` window by window, until it ends one early. Both return the number of applied operations.
+#[inline(always)]
+pub(super) fn in_windows(
+    operations: &[WindowOperation<'_>],
+    mut apply: impl FnMut(&[WindowOperation<'_>]) -> usize,
+) -> usize {
+    let mut applied = 0;
+    for window in operations.chunks(WINDOW_OPERATIONS) {
+        let executed = apply(window);
+        applied += executed;
+        if executed < window.len() {
+            break;
+        }
+    }
+    applied
 }
 
 /// A bit for each operation of a window that does not have the same key and partition as the one before it.

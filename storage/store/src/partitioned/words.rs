@@ -35,7 +35,7 @@ fn copy_words(words: &[AtomicU64], bytes: &mut [u8]) {
 }
 
 /// Copies `bytes` into the first words, and pads the last one with zeros.
-#[inline]
+#[inline(always)]
 pub(super) fn copy_in(bytes: &[u8], words: &[AtomicU64]) {
     let (chunks, tail) = bytes.as_chunks::<WORD_BYTES>();
     for (chunk, word) in chunks.iter().zip(words) {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::{fs, io};
 
-/// So little memory that most records are read from files, and some from the cache of recent ones.
+/// So little memory that the cache of records evicts after about 50 KiB, and takes no record above 9 KiB.
 const MEMORY: LsmMemory = LsmMemory {
     cache_bytes: 8 << 10,
     unflushed_bytes: 16 << 20,
@@ -208,6 +208,35 @@ fn a_write_is_read_back_beside_concurrent_reads() {
         let (mut session, mut stream) = (Session::new(&engine), Stream(2));
         while !writer.is_finished() {
             session.one(get(&[stream.below(50) as u8]));
+        }
+    });
+}
+
+#[test]
+fn reads_return_the_last_write_while_other_threads_evict() {
+    let directory = Directory::new();
+    let engine = directory.open();
+    let write_and_read = |thread: u8| {
+        let (mut session, mut stream) = (Session::new(&engine), Stream(u64::from(thread) + 1));
+        let mut expected = vec![Answered::Missing; 256];
+        for round in 0..10_000_u32 {
+            let written = stream.below(256) as u8;
+            // Every sixteenth value is too long for the cache.
+            let bytes = if round % 16 == 0 {
+                10_000
+            } else {
+                100 + stream.below(400) as usize
+            };
+            let value = round.to_le_bytes().repeat(bytes / 4);
+            session.one(put(&[thread, written], &value));
+            expected[usize::from(written)] = Answered::Value(value);
+            let read = stream.below(256) as u8;
+            assert!(session.one(get(&[thread, read])) == expected[usize::from(read)]);
+        }
+    };
+    std::thread::scope(|scope| {
+        for thread in 0..3 {
+            scope.spawn(move || write_and_read(thread));
         }
     });
 }

@@ -92,6 +92,31 @@ fn records_of_any_length_keep_version_and_deadline(engine: &impl Exportable) {
     }
 }
 
+fn a_put_of_the_same_length_removes_version_and_deadline(engine: &impl Exportable) {
+    for key in [&b"short"[..], b"longer than a word"] {
+        // The second put is as long as the old value together with its version and deadline.
+        for value in [&[2; 32][..], &[2; 48]] {
+            write(engine, key, &[1; 32], meta(9)).unwrap();
+            let put = WindowOperation {
+                position: Position {
+                    group: 0,
+                    operation: 0,
+                },
+                partition: 0,
+                operation: Operation::Put {
+                    key: key.into(),
+                    value,
+                },
+            };
+            engine.apply(&[put], &mut AnswerBuffer::new(0), &mut Counters::default());
+            assert_eq!(
+                take(engine, key, Effect::Remove),
+                Some((value.to_vec(), Meta::default()))
+            );
+        }
+    }
+}
+
 fn concurrent_increments_all_count(engine: &impl Exportable) {
     let increment = || {
         let [old, new] = &mut [Vec::new(), Vec::new()];
@@ -191,6 +216,7 @@ macro_rules! on_every_engine {
 
 on_every_engine!(
     records_of_any_length_keep_version_and_deadline,
+    a_put_of_the_same_length_removes_version_and_deadline,
     concurrent_increments_all_count,
     a_sweep_finds_exactly_the_expired_records,
     a_listing_has_each_key_once_although_they_are_deleted
