@@ -20,7 +20,7 @@ pub trait CommitWait: Send + Sync {
     /// The log position up to which the answers to operations executed since `entry` may show writes.
     fn mark(&self, entry: LogPosition) -> u64;
 
-    /// Whether answers with this mark may be sent. The call may itself write the log that they wait for.
+    /// Whether answers with this mark may be sent. The call writes the log that they wait for, or wakes the thread that does.
     fn pass(&self, mark: u64) -> ReleaseDecision;
 
     /// Notifies all waiting connections when more answers may be sent, or when none ever will be.

@@ -35,7 +35,8 @@ pub trait CommitSignals {
 pub struct CommitRules {
     /// When a write is acknowledged.
     pub policy: SyncPolicy,
-    /// Whether the committer writes the records. Otherwise the threads that wait for them do.
+    /// Whether an append wakes the committer, which then writes the records. Otherwise the threads that wait for the records
+    /// write them, or wake the committer.
     pub is_written_by_committer: bool,
     /// After this many written bytes a sync is due even if nothing waits for it, because a sync of many bytes takes long.
     pub sync_after_bytes: u64,

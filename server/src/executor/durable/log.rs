@@ -69,7 +69,8 @@ impl<D: Directory> Log<D> {
         let policy = durability.sync;
         let rules = CommitRules {
             policy,
-            is_written_by_committer: policy == SyncPolicy::Always,
+            // With `always` it does write them, but only `pass` wakes it.
+            is_written_by_committer: false,
             sync_after_bytes: UNSYNCED_BYTES.min(durability.segment_bytes / 4),
         };
         Self {
@@ -148,9 +149,17 @@ where
     fn pass(&self, written: u64) -> ReleaseDecision {
         let mark = LogMark { written, synced: 0 };
         let decision = self.progress().decide(mark);
-        let is_written_here =
-            self.policy() != SyncPolicy::Always && !self.held.load(Ordering::Acquire);
-        if decision != ReleaseDecision::Later || !is_written_here {
+        if decision != ReleaseDecision::Later {
+            return decision;
+        }
+        if self.policy() == SyncPolicy::Always {
+            // Records that no longer wait are in the committer's present sync.
+            if self.waiting_bytes() > 0 {
+                self.signals.work();
+            }
+            return decision;
+        }
+        if self.held.load(Ordering::Acquire) {
             return decision;
         }
         if self.waits_for_checkpoint() {

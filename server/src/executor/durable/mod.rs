@@ -12,6 +12,7 @@
 //! ```
 //!
 //! With `always`, one thread syncs for all connections. Records that are appended during a sync go into the next one.
+//! A connection wakes that thread when it has answers to send, and not for each window.
 //!
 //! With `interval` and `none`, a connection's thread that has answers to send writes all appended records, those of
 //! others included. The committer begins the next segment before the current one is full, so that no connection waits

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::{Duration, Instant};
 
 use batchkv_journal::{Directory, DiskBudget, File, JournalFault, LogMark, Options, Replay, open};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Position, Refusal};
@@ -232,6 +233,23 @@ fn unsynced_writes_are_readable_but_unacknowledged() {
     for mark in [written, read] {
         assert_eq!(shared.log.pass(mark), ReleaseDecision::Now);
     }
+}
+
+#[test]
+fn the_committer_is_woken_when_an_answer_waits_for_unwritten_records() {
+    let (_disk, shared) = start(SyncPolicy::Always);
+    shared
+        .log
+        .signals
+        .committer
+        .set(std::thread::current())
+        .unwrap();
+    let (_, mark) = shared.converse(put("a", "1"));
+    assert_eq!(shared.log.pass(mark), ReleaseDecision::Later);
+    let timeout = Duration::from_secs(60);
+    let parked = Instant::now();
+    std::thread::park_timeout(timeout);
+    assert!(parked.elapsed() < timeout, "no wake-up came");
 }
 
 #[test]
