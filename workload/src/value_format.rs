@@ -45,7 +45,7 @@ impl ValueFormat {
     }
 
     /// As [`values::write`].
-    #[inline]
+    #[inline(always)]
     pub fn write(self, key_hash: u64, stamp: Stamp, value: &mut [u8]) {
         match self {
             Self::Binary => values::write(key_hash, stamp, value),

@@ -105,8 +105,17 @@ pub enum ValueFault {
 
 /// Fills `value` (1 byte or more) with the content of the write `stamp` to the key with the hash `key_hash`
 /// ([`keys::hash`](crate::keys::hash)).
-#[inline]
+#[inline(always)]
 pub fn write(key_hash: u64, stamp: Stamp, value: &mut [u8]) {
+    // As in `checksum`, the most common length has its own branch.
+    match <&mut [u8; HEADER_BYTES + USUAL_PAYLOAD_BYTES]>::try_from(&mut *value) {
+        Ok(usual) => write_any(key_hash, stamp, usual),
+        Err(_) => write_any(key_hash, stamp, value),
+    }
+}
+
+#[inline(always)]
+fn write_any(key_hash: u64, stamp: Stamp, value: &mut [u8]) {
     let marks = u64::from(stamp.run) | u64::from(stamp.writer) << 16;
     let seed = fold(key_hash ^ marks, stamp.sequence ^ PAYLOAD);
     let value_bytes = value.len();
@@ -163,7 +172,7 @@ fn short_payload_bytes(value_bytes: usize) -> usize {
 }
 
 /// Writes the payload that `seed` defines.
-#[inline]
+#[inline(always)]
 fn fill(seed: u64, payload: &mut [u8]) {
     let mut counter = seed;
     let mut block = || {

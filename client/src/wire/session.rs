@@ -18,7 +18,7 @@ use batchkv_protocol::control::{
 use batchkv_protocol::frame::{self, Kind, LENGTH_BYTES};
 use batchkv_protocol::limits::{FRAME_BYTES, OPERATIONS_PER_REQUEST_MAX, REQUESTS_UNANSWERED_MAX};
 use batchkv_protocol::{
-    AnswerFrame, Control, Counters, DetailedStatus, FullStatus, MapFrame, ReceiveBuffer,
+    Answer, AnswerFrame, Control, Counters, DetailedStatus, FullStatus, MapFrame, ReceiveBuffer,
     References, RequestWriter, SendBuffer,
 };
 use std::collections::VecDeque;
@@ -379,14 +379,26 @@ impl<X: PipelinedRequest> RequestSlot<X> {
         while let Some(piece) = frame.next_piece()? {
             let mut index = self.expect_piece(piece)?;
             let exchange = self.exchange.as_mut().expect("checked by the caller");
+            let id = self.id;
             loop {
+                let first = index;
                 let values = exchange.take_values(index, frame);
                 tally.add_values(values);
                 index += values;
+                // With a constant as the answer, the compiler leaves out the request's code for all other kinds.
+                while frame.take_stored() {
+                    exchange
+                        .answer(index, Answer::Stored)
+                        .map_err(|wrong| AnswerError::Kind { id, index, wrong })?;
+                    tally.add(&Answer::Stored);
+                    index += 1;
+                }
+                if index > first + values {
+                    continue;
+                }
                 let Some(answer) = frame.next_answer()? else {
                     break;
                 };
-                let id = self.id;
                 exchange
                     .answer(index, answer)
                     .map_err(|wrong| AnswerError::Kind { id, index, wrong })?;

@@ -1,5 +1,6 @@
 //! What a request remembers from its sending to its answers.
 
+use std::ops::Range;
 use std::time::Instant;
 
 use batchkv_report::history::value::ValueId;
@@ -54,6 +55,9 @@ pub(crate) struct RequestMemory {
     /// Ordered by index.
     pub(crate) notes: Vec<RecordedWrite>,
     pub(crate) frames: Vec<Frame>,
+    /// The last result of [`frame_of`](Self::frame_of), and its steps. Most answers belong to the same frame as the one before.
+    found_frame: usize,
+    found_steps: Range<usize>,
     /// The versions that were read; in a request of conditional puts, one for each step.
     pub(crate) versions: Vec<VersionRead>,
     /// A closed loop's: when the steps' operations began.
@@ -113,9 +117,15 @@ impl RequestMemory {
     }
 
     /// The frame in which a written step was sent.
-    #[inline]
-    pub(super) fn frame_of(&self, index: usize) -> Frame {
-        self.frames[self.frames.partition_point(|frame| frame.end <= index)]
+    #[inline(always)]
+    pub(super) fn frame_of(&mut self, index: usize) -> Frame {
+        if !self.found_steps.contains(&index) {
+            self.found_frame = self.frames.partition_point(|frame| frame.end <= index);
+            let before = self.frames[..self.found_frame].last();
+            self.found_steps =
+                before.map_or(0, |frame| frame.end)..self.frames[self.found_frame].end;
+        }
+        self.frames[self.found_frame]
     }
 
     /// Empties it, and keeps the room.
@@ -150,6 +160,7 @@ impl RequestMemory {
         self.sampled_answers.clear();
         self.notes.clear();
         self.frames.clear();
+        self.found_steps = 0..0;
         self.fresh.clear();
         self.ticket = None;
     }

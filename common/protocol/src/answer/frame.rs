@@ -175,6 +175,18 @@ impl<'a> AnswerFrame<'a> {
         Some(value)
     }
 
+    /// Takes the piece's next answer if it is [`Answer::Stored`]. This is a fast path, as [`next_value`](Self::next_value) is.
+    #[inline(always)]
+    pub fn take_stored(&mut self) -> bool {
+        let is_stored =
+            self.answers_left != 0 && self.reader.bytes.get(self.reader.at) == Some(&TAG_STORED);
+        if is_stored {
+            self.answers_left -= 1;
+            self.reader.at += 1;
+        }
+        is_stored
+    }
+
     /// The piece's next answer if it is a value of up to 250 bytes. The answer is not taken.
     #[inline(always)]
     pub fn next_short_value(&self) -> Option<&'a [u8]> {

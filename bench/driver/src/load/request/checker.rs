@@ -116,6 +116,7 @@ impl Checker {
         let key_hashes = memory.key_hashes.get(index..).unwrap_or_default();
         let floors = memory.floors.get(index..).unwrap_or_default();
         let (mut taken, mut value_bytes, mut foreign) = (0, 0, 0);
+        let mut compared = 0;
         // A copy stays in registers.
         let mut answers = *frame;
         // Not in a closure: as a function of its own it takes a fifth more instructions a value.
@@ -137,7 +138,9 @@ impl Checker {
             {
                 break;
             }
+            let is_compared = |at: usize| floors.get(at).is_some_and(|it| it.is_known());
             answers = after;
+            compared += u64::from(is_compared(taken));
             taken += 1;
             while REFERENCES
                 && answers.next_refers_to(value)
@@ -145,6 +148,7 @@ impl Checker {
                 && !is_stale(taken)
             {
                 answers.take_short_reference(value);
+                compared += u64::from(is_compared(taken));
                 taken += 1;
             }
             value_bytes += (taken - first) * value.len();
@@ -152,9 +156,8 @@ impl Checker {
         }
         *frame = answers;
         worker.read(value_bytes);
-        let known = floors.iter().take(taken).filter(|floor| floor.is_known());
         let gain = &mut self.gain;
-        gain.checks.compared += known.count() as u64;
+        gain.checks.compared += compared;
         gain.checks.foreign += foreign;
         gain.counts.reads += taken as u64;
         gain.counts.hits += taken as u64;
@@ -335,7 +338,7 @@ impl Checker {
     }
 
     /// Remembers an acknowledged write or delete until the frame's end, where all are told together.
-    #[inline]
+    #[inline(always)]
     fn write_acknowledged(&mut self, memory: &mut RequestMemory, index: usize, record: u64) {
         let frame = memory.frame_of(index);
         memory.acknowledged.push((record, frame.write_floor));

@@ -1,6 +1,7 @@
 //! Writes a request's steps into frames, and notes for each what its answer may be.
 //!
-//! Nearly all steps are gets, so [`Encoder::write_gets`] writes them in runs. [`Encoder::write_step`] knows every kind of step.
+//! Nearly all steps are gets, so [`Encoder::write_gets`] writes them in runs. Most others are updates, for which the loop calls
+//! [`Encoder::write_put`] directly. [`Encoder::write_step`] knows every kind of step.
 //!
 //! ```text
 //! step | record, partition, kind |  ---->  key  ---->  frame | get | length | key |
@@ -79,14 +80,21 @@ impl Encoder {
         with_best_instructions!({
             let keys = Self::format_keys(memory, range, room);
             let mut written = 0;
-            loop {
-                written += self.write_gets(memory, first + written, &keys[written..], frame);
-                match keys.get(written) {
-                    Some(key) if self.write_step(memory, first + written, key, frame) => {
-                        written += 1
+            while let [key, ..] = &keys[written..] {
+                let index = first + written;
+                let steps = if memory.steps[index].is(StepKind::Update) {
+                    self.write_put(memory, index, StepKind::Update, key, frame)
+                        .into()
+                } else {
+                    match self.write_gets(memory, index, &keys[written..], frame) {
+                        0 => self.write_step(memory, index, key, frame).into(),
+                        gets => gets,
                     }
-                    _ => break,
+                };
+                if steps == 0 {
+                    break;
                 }
+                written += steps;
             }
             self.is_frame_full = (1..keys.len()).contains(&written);
             written
@@ -131,7 +139,7 @@ impl Encoder {
         frame: &mut RequestWriter<'_>,
     ) -> usize {
         // What is known of deletes is noted for each step.
-        if keys.is_empty() || self.worker.presence.is_some() {
+        if self.worker.presence.is_some() {
             return 0;
         }
         let steps = &memory.steps[index..];
@@ -158,7 +166,6 @@ impl Encoder {
         let kind = step.kind();
         let epoch = self.epoch(partition);
         let wire = wire_key(key);
-        let mut bytes = key.as_bytes().len();
         let (fits, sequence) = match kind {
             StepKind::Get
             | StepKind::ModifyGet
@@ -177,26 +184,47 @@ impl Encoder {
             StepKind::Load if step.record() >= FIRST_RECORD => {
                 return self.write_update(memory, index, key, frame);
             }
-            StepKind::Update | StepKind::Insert | StepKind::ModifyPut | StepKind::Load
-                if self.worker.updates.lifetime.is_none() =>
-            {
-                let stamp = self.next_stamp(kind);
-                let value_bytes = self.worker.value_bytes(step.record(), stamp);
-                bytes += value_bytes;
-                let room = frame.put(partition, epoch, wire, value_bytes);
-                let format = self.worker.spec.value_format();
-                let written = room.map(|room| format.write(memory.key_hashes[index], stamp, room));
-                (written.is_some(), stamp.sequence)
+            StepKind::Update | StepKind::Insert | StepKind::ModifyPut | StepKind::Load => {
+                return self.write_put(memory, index, kind, key, frame);
             }
             _ => return self.write_update(memory, index, key, frame),
         };
         if fits {
-            self.worker.wrote(bytes);
+            self.worker.wrote(key.as_bytes().len());
             if self.rewritten.is_none() {
-                self.step_sent(memory, index, step, sequence);
+                self.step_sent(memory, index, kind, sequence);
             }
         }
         fits
+    }
+
+    /// As [`write_step`](Self::write_step), for a step of a `kind` that puts a record's value.
+    #[inline(always)]
+    fn write_put(
+        &mut self,
+        memory: &mut RequestMemory,
+        index: usize,
+        kind: StepKind,
+        key: &FormattedKey,
+        frame: &mut RequestWriter<'_>,
+    ) -> bool {
+        if self.worker.updates.lifetime.is_some() {
+            return self.write_update(memory, index, key, frame);
+        }
+        let step = memory.steps[index];
+        let epoch = self.epoch(step.partition());
+        let stamp = self.next_stamp(kind);
+        let value_bytes = self.worker.value_bytes(step.record(), stamp);
+        let Some(room) = frame.put(step.partition(), epoch, wire_key(key), value_bytes) else {
+            return false;
+        };
+        let format = self.worker.spec.value_format();
+        format.write(memory.key_hashes[index], stamp, room);
+        self.worker.wrote(key.as_bytes().len() + value_bytes);
+        if self.rewritten.is_none() {
+            self.step_sent(memory, index, kind, stamp.sequence);
+        }
+        true
     }
 
     /// Writes a step that is no plain operation on a record. Returns whether it fits the frame.
@@ -252,7 +280,7 @@ impl Encoder {
         }
         if self.rewritten.is_none() {
             state.audit.borrow_mut().sent += u64::from(kind == StepKind::Increment);
-            self.step_sent(memory, index, step, stamp.map_or(0, |stamp| stamp.sequence));
+            self.step_sent(memory, index, kind, stamp.map_or(0, |stamp| stamp.sequence));
         }
         true
     }
@@ -289,9 +317,14 @@ impl Encoder {
 
     /// Takes note of a step that was written; of a write with its sequence.
     #[inline(always)]
-    fn step_sent(&mut self, memory: &mut RequestMemory, index: usize, step: Step, sequence: u64) {
-        let record = step.record();
-        let kind = step.kind();
+    fn step_sent(
+        &mut self,
+        memory: &mut RequestMemory,
+        index: usize,
+        kind: StepKind,
+        sequence: u64,
+    ) {
+        let record = memory.steps[index].record();
         let operation = kind.operation();
         let is_write = matches!(operation, OperationKind::Put | OperationKind::Delete);
         if is_write && !matches!(kind, StepKind::Load | StepKind::Increment) {
@@ -316,7 +349,7 @@ impl Encoder {
     }
 
     /// Takes note of a write that is sent with this sequence.
-    #[inline]
+    #[inline(always)]
     fn write_sent(&mut self, memory: &mut RequestMemory, index: usize, record: u64, sequence: u64) {
         if self.write_floor.is_none() {
             let mut witness = self.worker.witness.borrow_mut();
