@@ -143,6 +143,7 @@ pub async fn serve_with<X: Executor>(
     let context = |thread| ThreadContext {
         access: access.clone(),
         executor: executor.clone(),
+        may_read_files: executor.records().is_some_and(|it| it.on_disk().is_some()),
         #[cfg(feature = "dispatch")]
         dispatcher: dispatcher.clone(),
         identity: identity.clone(),

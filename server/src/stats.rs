@@ -75,8 +75,8 @@ impl CloseReason {
 
 /// One thread's counters, on cache lines of their own.
 ///
-/// Invariant: only the owning thread writes the counters that [`add`](Self::add) changes. An update is therefore a
-/// load and a store, not a read-modify-write. `OpenConnection` writes the other counters.
+/// The owning thread writes the counters that [`add`](Self::add) changes; the dispatcher also adds to those of the first thread.
+/// `OpenConnection` writes the other counters.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct ThreadStats {

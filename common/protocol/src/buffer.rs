@@ -14,6 +14,8 @@ pub struct ReceiveBuffer {
     bytes: Vec<u8>,
     start: usize,
     end: usize,
+    /// Whether the last read left no space, so that more has probably arrived.
+    was_full: bool,
 }
 
 /// Space for the first read of a connection. Most such reads are small.
@@ -26,7 +28,8 @@ impl ReceiveBuffer {
     }
 
     /// Space for the next read, never empty. The buffer grows with the received bytes, not with the length that a frame claims.
-    /// It grows to twice the bytes held, but not beyond `buffer_bytes` until it holds that many.
+    /// It grows to twice the bytes held, but not beyond `buffer_bytes` until it holds that many. After a read that has filled it,
+    /// it doubles up to `buffer_bytes`.
     pub fn spare_within(&mut self, buffer_bytes: usize) -> &mut [u8] {
         if self.start > 0 {
             self.bytes.copy_within(self.start..self.end, 0);
@@ -38,7 +41,10 @@ impl ReceiveBuffer {
         } else {
             self.end
         };
-        let wanted = self.end + more.max(SPARE_BYTES_MIN);
+        let mut wanted = self.end + more.max(SPARE_BYTES_MIN);
+        if std::mem::take(&mut self.was_full) {
+            wanted = wanted.max(buffer_bytes.min(2 * self.bytes.len()));
+        }
         if self.bytes.len() < wanted {
             self.bytes.resize(wanted, 0);
         }
@@ -58,6 +64,7 @@ impl ReceiveBuffer {
             "more was filled than there was room"
         );
         self.end += count;
+        self.was_full = self.end == self.bytes.len();
     }
 
     /// Copies bytes from the start of `bytes`, as many as [`spare`](Self::spare) has space for, and removes them there. For
@@ -230,6 +237,25 @@ impl SendBuffer {
 mod tests {
     use super::*;
     use crate::limits::FRAME_BYTES_MAX;
+
+    #[test]
+    fn only_reads_that_fill_the_buffer_make_it_grow_and_only_to_the_given_size() {
+        const BUFFER_BYTES: usize = 128 << 10;
+        const SHORT_FRAME: [u8; 16] = [12, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+        for (read_bytes_max, capacity) in [(1 << 10, SPARE_BYTES_MIN), (usize::MAX, BUFFER_BYTES)] {
+            let mut buffer = ReceiveBuffer::default();
+            for _ in 0..20 {
+                let spare = buffer.spare_within(BUFFER_BYTES);
+                let count = spare.len().min(read_bytes_max);
+                spare[..count].as_chunks_mut().0.fill(SHORT_FRAME);
+                buffer.filled(count);
+                while buffer.body().unwrap().is_some() {
+                    buffer.consume();
+                }
+            }
+            assert_eq!(buffer.capacity(), capacity);
+        }
+    }
 
     #[test]
     fn a_long_frame_comes_in_few_reads() {

@@ -9,9 +9,9 @@
 //! |---|---|
 //! | socket, to send | 256 KiB, of which 16 KiB unsent |
 //! | socket, to receive | 16 to 192 KiB, by its use |
-//! | input | 32 KiB per connection |
+//! | input | 32 KiB per connection; up to 128 KiB while memory is plentiful, or 256 KiB for Redis clients |
 //! | window of 64 operations | about 12 KiB per thread |
-//! | answers | up to 160 KiB per thread |
+//! | answers | about 288 KiB per thread |
 //!
 //! Long requests and answers wait for their `turns`. A connection is closed only if its other memory grows beyond the budget.
 //!
@@ -42,11 +42,14 @@ use crate::net::socket_buffer::SocketBufferPool;
 /// With more stalled peers than the first number, answers are sent frame by frame; with more than the second, in small
 /// frames. Counting the bytes of all buffers instead would halve the throughput of a thousand healthy connections.
 const STALLED_PEERS_MAX: [usize; 2] = [32, 128];
-/// Bytes of answers that are written at once while memory is plentiful: half of a socket's capacity.
-/// One frame per write costs a tenth of the throughput, and four gain nothing.
+/// Bytes of answers that are written at once while few peers are stalled. One frame per write costs a tenth of the throughput.
 const ANSWER_BYTES: usize = 2 * FRAME_BYTES;
+/// The same while memory is also plentiful: a socket's capacity. Each write wakes the client, so longer writes save its time, too.
+const PLENTIFUL_ANSWER_BYTES: usize = 4 * FRAME_BYTES;
+/// A thread frees an empty buffer for answers above this capacity. The last frame of a write may double the buffer.
+pub(crate) const ANSWER_BUFFER_BYTES_MAX: usize = 2 * PLENTIFUL_ANSWER_BYTES;
 
-/// The most memory that an empty buffer keeps: while a quarter of the budget is in use, while half is, and beyond that.
+/// The most memory that an empty input buffer keeps: while a quarter of the budget is in use, while half is, and beyond that.
 pub(crate) const KEPT_BYTES_MAX: [usize; 3] = [4 * FRAME_BYTES, 2 * REQUEST_FRAME_BYTES, 4 << 10];
 
 /// Pending groups may take one part in this many of all bytes.
@@ -226,10 +229,13 @@ impl Budget {
     }
 
     /// About how many bytes of answers a connection produces at present before it writes them. They stay in memory if
-    /// the peer stops reading.
-    pub(crate) fn answer_bytes(&self) -> usize {
+    /// the peer stops reading. The thread's other connections wait meanwhile, so gets that `may_read_files` get no long writes.
+    pub(crate) fn answer_bytes(&self, may_read_files: bool) -> usize {
         let [few, some] = STALLED_PEERS_MAX;
         match self.stalled_peers.load(Ordering::Relaxed) {
+            stalled if stalled <= few && self.is_plentiful() && !may_read_files => {
+                PLENTIFUL_ANSWER_BYTES
+            }
             stalled if stalled <= few => ANSWER_BYTES,
             stalled if stalled <= some => FRAME_BYTES,
             _ => REQUEST_FRAME_BYTES,
@@ -322,11 +328,26 @@ mod tests {
         let sizes = [ANSWER_BYTES, FRAME_BYTES, REQUEST_FRAME_BYTES];
         for (peers_max, sizes) in STALLED_PEERS_MAX.into_iter().zip(sizes.windows(2)) {
             stalled.resize_with(peers_max, || budget.stalled());
-            assert_eq!(budget.answer_bytes(), sizes[0]);
+            assert_eq!(budget.answer_bytes(false), sizes[0]);
             stalled.push(budget.stalled());
-            assert_eq!(budget.answer_bytes(), sizes[1]);
+            assert_eq!(budget.answer_bytes(false), sizes[1]);
         }
         stalled.truncate(1);
-        assert_eq!(budget.answer_bytes(), ANSWER_BYTES);
+        assert_eq!(budget.answer_bytes(false), ANSWER_BYTES);
+    }
+
+    #[test]
+    fn long_writes_need_plentiful_memory_few_stalled_peers_and_an_engine_in_memory() {
+        let budget = Arc::new(Budget::new(16 << 20));
+        assert_eq!(budget.answer_bytes(false), PLENTIFUL_ANSWER_BYTES);
+        assert_eq!(budget.answer_bytes(true), ANSWER_BYTES);
+        let mut charge = budget.charge();
+        assert!(charge.set(1 << 20));
+        assert_eq!(budget.answer_bytes(false), ANSWER_BYTES);
+        drop(charge);
+        let _stalled: Vec<_> = (0..=STALLED_PEERS_MAX[0])
+            .map(|_| budget.stalled())
+            .collect();
+        assert_eq!(budget.answer_bytes(false), FRAME_BYTES);
     }
 }

@@ -19,8 +19,10 @@ mod delayed_responses;
 mod linger;
 pub(crate) mod protocol;
 mod read_ahead;
+mod receive;
 mod response_queue;
 mod turn_taking;
+mod wakeups;
 
 use std::cell::Cell;
 use std::io;
@@ -28,46 +30,41 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use batchkv_protocol::limits::{REQUEST_FRAME_BYTES, VALUE_BYTES_MAX};
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Counters, SendBuffer};
 use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, PeerAccess, SecureStream};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::dyn_executor::DynExecutor;
 use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
-use crate::net::budget::{Budget, Charge, KEPT_BYTES_MAX};
-use crate::net::connection_limit::{OpenConnection, RESERVE_HELLO_TIME, TooManyConnections};
+use crate::net::budget::{ANSWER_BUFFER_BYTES_MAX, Budget, Charge};
+use crate::net::connection_limit::{OpenConnection, TooManyConnections};
 use crate::net::socket_buffer::SocketBuffer;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
 use protocol::Protocol;
 use read_ahead::ReadAhead;
 use response_queue::DelayedResponses;
 use turn_taking::{ConnectionTurns, stall_limit};
+use wakeups::Wakeups;
 
-/// Capacity for requests: one full frame and the next.
-const INPUT_BYTES: usize = 2 * REQUEST_FRAME_BYTES;
-/// The capacity to which the input of a pipeline grows while reads fill it.
-const PIPELINE_BYTES: usize = 256 << 10;
 /// After a pipeline's last write of at most this size, the connection saves the system calls of `flush`.
 const SHORT_WRITE_BYTES: usize = 4 << 10;
-/// Buffers above this size are freed as soon as they are empty.
-const KEPT_BYTES: usize = KEPT_BYTES_MAX[0];
 /// A value may be longer than its turn expected. So the holder of a turn may exceed it, and the budget, by this much.
 const TURN_EXCESS_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
-/// A connection that is quiet for this long frees its buffers.
-const QUIET_TIME: Duration = Duration::from_secs(1);
 
 /// The state that the connections of one thread share.
 pub(crate) struct ThreadContext<X: ?Sized> {
     /// Decides who may connect.
     pub(crate) access: AccessControl,
     pub(crate) executor: Arc<X>,
+    /// Whether a get may wait for the disk, because the engine keeps its records in files.
+    pub(crate) may_read_files: bool,
     #[cfg(feature = "dispatch")]
     pub(crate) dispatcher: Arc<crate::dispatch::Dispatcher<X>>,
     pub(crate) identity: Arc<ServerIdentity>,
@@ -88,6 +85,12 @@ pub(crate) struct ThreadContext<X: ?Sized> {
     pub(crate) map_changes: watch::Sender<()>,
     #[cfg(feature = "gateway")]
     pub(crate) gateway: Arc<batchkv_gateway::Gateway>,
+}
+
+impl<X: ?Sized> ThreadContext<X> {
+    fn is_stopping(&self) -> bool {
+        *self.shutdown.borrow()
+    }
 }
 
 /// Why a connection ends.
@@ -131,6 +134,7 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     held: DelayedResponses<P::Output>,
     charge: Charge,
     turns: ConnectionTurns,
+    wakeups: Wakeups,
     reported: Counters,
     reported_frames: u64,
     reported_ruled_out: u64,
@@ -141,6 +145,8 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     bytes_sent: u64,
     /// The time when the first byte of the incomplete frame in `input` came, or when the connection opened.
     frame_since: Option<Instant>,
+    /// The time of the last read, or the later time when the connection last freed its buffers.
+    quiet_since: Instant,
 }
 
 /// Serves one connection until it ends. A connection that ends with answers unsent or a frame unfinished counts as
@@ -207,6 +213,7 @@ pub(crate) async fn refuse<X: DynExecutor + ?Sized, P: Protocol<X>>(
 
 impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
     fn new(stream: SecureStream<TcpStream>, context: &'a ThreadContext<X>) -> Self {
+        let now = Instant::now();
         Self {
             context,
             socket_buffer: SocketBuffer::new(
@@ -224,14 +231,16 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             held: DelayedResponses::new(context.budget.clone()),
             charge: context.budget.charge(),
             turns: ConnectionTurns::default(),
+            wakeups: Wakeups::new(context.shutdown.clone()),
             reported: Counters::default(),
             reported_frames: 0,
             reported_ruled_out: 0,
             served_frames: 0,
-            read_at: Instant::now(),
+            read_at: now,
             bytes_received: 0,
             bytes_sent: 0,
-            frame_since: Some(Instant::now()),
+            frame_since: Some(now),
+            quiet_since: now,
         }
     }
 
@@ -315,7 +324,9 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             &mut scratch,
             &mut self.input,
             &mut answers,
-            self.context.budget.answer_bytes(),
+            self.context
+                .budget
+                .answer_bytes(self.context.may_read_files),
         );
         self.context.scratch.set(scratch);
         if !answers.is_empty() {
@@ -339,7 +350,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
                 }
             }
         }
-        if answers.capacity() <= KEPT_BYTES {
+        if answers.capacity() <= ANSWER_BUFFER_BYTES_MAX {
             buffers.answers.set(answers);
         }
         progress
@@ -429,118 +440,6 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             () = completed => {}
             () = finished => {}
         }
-        Ok(())
-    }
-
-    /// Waits for a change of the partition map, if the client is sent maps.
-    async fn map_changed(maps: &mut Option<watch::Receiver<()>>) {
-        let gone = match maps {
-            Some(maps) => maps.changed().await.is_err(),
-            None => true,
-        };
-        if gone {
-            std::future::pending().await
-        }
-    }
-
-    /// Waits for more input, `notified`, or other work. There is no timeout between frames, and one inside a frame.
-    async fn receive(&mut self, notified: impl Future<Output = ()>) -> Result<(), ConnectionEnd> {
-        if let Some(bytes) = self.prepare_input()? {
-            return self.await_request_turn(bytes, notified).await;
-        }
-        let inside_frame = !self.input.is_empty() || self.session.is_mid_frame();
-        if inside_frame || !self.session.is_greeted() {
-            self.frame_since.get_or_insert_with(Instant::now);
-        } else {
-            self.frame_since = None;
-        }
-        let is_long = self.has_long_input();
-        let deadline = match self.frame_since {
-            Some(since) if self.refusal().is_some() => since + RESERVE_HELLO_TIME,
-            Some(since) => since + self.context.time_limit,
-            None => Instant::now() + QUIET_TIME,
-        };
-        let mut shutdown = self.context.shutdown.clone();
-        let completed = self.session.completed();
-        let input_bytes = match P::IS_PIPELINED && self.context.budget.is_plentiful() {
-            true => PIPELINE_BYTES,
-            false => INPUT_BYTES,
-        };
-        // `late` waits without a stall limit, so it must not run during a long transaction.
-        let has_deadline = self.frame_since.is_some() || !is_long;
-        let stalled = stall_limit(&self.context.budget, is_long);
-        let spare = self.input.spare_within(input_bytes);
-        let read = self.ahead.read(&mut self.stream, spare);
-        let received = tokio::select! {
-            // Shutdown comes first: a peer that always sends more must not delay it.
-            biased;
-            _ = shutdown.wait_for(|stop| *stop) => return self.shut_down().await,
-            () = completed => return Ok(()),
-            () = notified => return Ok(()),
-            () = Self::map_changed(&mut self.maps) => return Ok(()),
-            received = read => received?,
-            () = sleep_until(deadline.into()), if has_deadline => return self.late().await,
-            () = stalled => return Err(self.refuse_stalled_request()),
-        };
-        self.take(received)
-    }
-
-    /// The server stops: pending groups are still answered, and delayed answers are still sent.
-    async fn shut_down(&mut self) -> Result<(), ConnectionEnd> {
-        if !self.held.is_empty() {
-            return Ok(());
-        }
-        if !self.session.has_pending() {
-            return Err(ConnectionEnd::Shutdown);
-        }
-        self.session.completed().await;
-        Ok(())
-    }
-
-    /// No input came in time. A peer inside a frame or without a hello gets an error; a quiet peer's buffers are
-    /// freed.
-    async fn late(&mut self) -> Result<(), ConnectionEnd> {
-        if self.frame_since.is_some() {
-            let seconds = self.context.time_limit.as_secs_f64();
-            let text = if let Some(reason) = self.refusal() {
-                reason.to_string()
-            } else if self.session.is_greeted() {
-                let request = P::REQUEST;
-                format!("a {request} was not complete within {seconds} s of its first byte")
-            } else {
-                format!("the hello was not complete within {seconds} s")
-            };
-            P::write_error(&text, &mut self.output);
-            return Err(ConnectionEnd::ClosedWithReason(CloseReason::Late));
-        }
-        self.input.release();
-        self.set_quiet(true);
-        self.update_charge();
-        if !self.held.is_empty() {
-            return Ok(());
-        }
-        let mut shutdown = self.context.shutdown.clone();
-        let completed = self.session.completed();
-        tokio::select! {
-            ready = self.stream.socket().readable() => return Ok(ready?),
-            () = completed => return Ok(()),
-            () = Self::map_changed(&mut self.maps) => return Ok(()),
-            _ = shutdown.wait_for(|stop| *stop) => {}
-        }
-        self.shut_down().await
-    }
-
-    fn take(&mut self, received: usize) -> Result<(), ConnectionEnd> {
-        if received == 0 {
-            return Err(ConnectionEnd::PeerClosed);
-        }
-        self.end_request_turn();
-        self.read_at = Instant::now();
-        self.session.read_at(self.read_at);
-        self.socket_buffer.received(self.stream.socket(), received);
-        self.set_quiet(false);
-        self.input.filled(received);
-        self.bytes_received += received as u64;
         Ok(())
     }
 

@@ -38,7 +38,12 @@ impl ConnectionThread {
             .build()?;
         let handle = std::thread::Builder::new()
             .name(format!("{THREAD_NAME}{}", context.thread))
-            .spawn(move || LocalSet::new().block_on(&runtime, serve_connections(context, inbox)))?;
+            .spawn(move || {
+                let tasks = LocalSet::new();
+                // The future of `block_on` is polled whenever any task wakes, so it only waits for a task of its own.
+                let serving = tasks.spawn_local(serve_connections(context, inbox));
+                tasks.block_on(&runtime, serving).unwrap_or(1)
+            })?;
         Ok(Self { accepted, handle })
     }
 
@@ -76,7 +81,7 @@ async fn serve_connections<X: DynExecutor + ?Sized>(
     mut context: ThreadContext<X>,
     mut inbox: mpsc::UnboundedReceiver<AcceptedConnection>,
 ) -> u64 {
-    // Each wait for input registers with these two signals. The thread relays them, so that it shares no lock for that.
+    // Connections register with these two signals. The thread relays them, so that it shares no lock for that.
     let mut map_changes = context.identity.map.subscribe();
     let (stop, own_shutdown) = watch::channel(false);
     let mut shutdown = mem::replace(&mut context.shutdown, own_shutdown);

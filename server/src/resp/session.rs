@@ -237,11 +237,14 @@ impl<X: DynExecutor + ?Sized> Session<X> {
         let answered = (!pipeline.is_empty()).then(|| pipeline.ready());
         let changed = self.sentinel.changed();
         async move {
+            if task.is_none() && answered.is_none() {
+                return changed.await;
+            }
             let completed = async {
-                match (task, answered) {
-                    (Some(task), _) => task.changed.notified().await,
-                    (None, Some(answered)) => answered.await,
-                    (None, None) => std::future::pending().await,
+                if let Some(task) = task {
+                    task.changed.notified().await;
+                } else if let Some(answered) = answered {
+                    answered.await;
                 }
             };
             tokio::select! {

@@ -2,6 +2,8 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
 use crate::common::{Answered, Peer, TIMEOUT};
@@ -101,6 +103,75 @@ fn a_panic_ends_its_connection_only_and_is_counted() {
         assert_eq!(good.get(b"k"), Answered::Value(b"v".to_vec()));
     });
     assert_eq!((totals.panics, totals.dropped), (1, 1));
+}
+
+/// An engine that counts its operations. It pauses at the key "pause" until the test has twice met it at the barrier.
+struct Pausing {
+    engine: Dashmap,
+    barrier: Arc<Barrier>,
+    operations: AtomicUsize,
+    /// The number of operations between that key and the key "quiet".
+    before_quiet: Arc<AtomicUsize>,
+}
+
+impl Engine for Pausing {
+    fn apply(
+        &self,
+        window: &[WindowOperation<'_>],
+        answers: &mut impl AnswerSink,
+        counters: &mut Counters,
+    ) -> usize {
+        for placed in window {
+            let operations = self.operations.fetch_add(1, Relaxed);
+            if placed.operation.key().bytes() == b"pause" {
+                self.operations.store(0, Relaxed);
+                self.barrier.wait();
+                self.barrier.wait();
+            } else if placed.operation.key().bytes() == b"quiet" {
+                self.before_quiet.store(operations, Relaxed);
+            }
+        }
+        self.engine.apply(window, answers, counters)
+    }
+
+    fn usage(&self) -> Usage {
+        self.engine.usage()
+    }
+}
+
+#[test]
+fn a_quiet_connection_waits_only_for_a_few_writes_of_a_busy_one() {
+    const GETS: usize = 20_000;
+    /// A write has the answers of about 260 gets.
+    const VALUE_BYTES: usize = 1000;
+    let barrier = Arc::new(Barrier::new(2));
+    let before_quiet = Arc::new(AtomicUsize::new(usize::MAX));
+    let engine = Pausing {
+        engine: Dashmap::new(256, None),
+        barrier: barrier.clone(),
+        operations: AtomicUsize::new(0),
+        before_quiet: before_quiet.clone(),
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    with_engine(engine, listener, BUFFER_BYTES_MAX, |address| {
+        let mut busy = Peer::greeted(address);
+        let mut quiet = Peer::greeted(address);
+        busy.put(b"k", &[1; VALUE_BYTES]);
+        let gets = busy.request(GETS, |at, place| {
+            place.get(if at == 0 { b"pause" } else { b"k" })
+        });
+        busy.send(&gets);
+        std::thread::scope(|scope| {
+            scope.spawn(|| busy.answers(GETS));
+            barrier.wait();
+            let get = quiet.request(1, |_, place| place.get(b"quiet"));
+            quiet.send(&get);
+            barrier.wait();
+            quiet.answers(1);
+        });
+    });
+    let operations = before_quiet.load(Relaxed);
+    assert!(operations < 1500, "{operations} operations came first");
 }
 
 #[test]

@@ -62,7 +62,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
             }
             Some(ReleaseDecision::Later) => {}
         }
-        let is_stopping = *context.shutdown.borrow();
+        let is_stopping = context.is_stopping();
         let goes_on = self.held.has_room() && commit_wait.has_room() && !is_stopping;
         match progress {
             Progress::More if goes_on => tokio::task::yield_now().await,

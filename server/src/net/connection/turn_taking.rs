@@ -117,7 +117,6 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         bytes: usize,
         notified: impl Future<Output = ()>,
     ) -> Result<(), ConnectionEnd> {
-        let mut shutdown = self.context.shutdown.clone();
         let completed = self.session.completed();
         // A request that the session keeps may grow further, and the holder of a long turn cannot wait for more.
         let is_kept_and_long = self.session.held_bytes() > 0 && bytes > MEDIUM_BYTES_MAX;
@@ -130,7 +129,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         let turn = Box::pin(self.context.budget.request_turn(bytes));
         tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return self.shut_down().await,
+            () = self.wakeups.stop() => return self.shut_down().await,
             turn = turn => self.turns.request = Some(turn),
             () = completed => {}
             () = notified => {}

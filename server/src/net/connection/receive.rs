@@ -1,0 +1,158 @@
+//! A connection's wait for input, and what ends that wait: other work, a timeout, or the server's stop.
+
+use std::time::{Duration, Instant};
+
+use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
+use tokio::sync::watch;
+
+use super::protocol::Protocol;
+use super::turn_taking::stall_limit;
+use super::wakeups::Wakeup;
+use super::{Connection, ConnectionEnd};
+use crate::buffers::InputBuffer;
+use crate::dyn_executor::DynExecutor;
+use crate::net::connection_limit::RESERVE_HELLO_TIME;
+use crate::stats::CloseReason;
+
+/// Capacity for requests: one full frame and the next.
+const INPUT_BYTES: usize = 2 * REQUEST_FRAME_BYTES;
+/// While memory is plentiful, the input grows to this capacity if reads fill it. A load of puts then needs fewer writes of answers.
+const PLENTIFUL_INPUT_BYTES: usize = 8 * REQUEST_FRAME_BYTES;
+/// The same for a pipeline, whose commands are longer.
+const PIPELINE_BYTES: usize = 256 << 10;
+/// A connection that is quiet for this long frees its buffers.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+
+impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
+    /// Waits for a change of the partition map, if the client is sent maps.
+    pub(super) async fn map_changed(maps: &mut Option<watch::Receiver<()>>) {
+        let gone = match maps {
+            Some(maps) => maps.changed().await.is_err(),
+            None => true,
+        };
+        if gone {
+            std::future::pending().await
+        }
+    }
+
+    /// Waits for more input, `notified`, or other work. There is no timeout between frames, and one inside a frame.
+    pub(super) async fn receive(
+        &mut self,
+        notified: impl Future<Output = ()>,
+    ) -> Result<(), ConnectionEnd> {
+        if let Some(bytes) = self.prepare_input()? {
+            return self.await_request_turn(bytes, notified).await;
+        }
+        // A peer that always sends more must not delay the stop.
+        if self.context.is_stopping() {
+            return self.shut_down().await;
+        }
+        let inside_frame = !self.input.is_empty() || self.session.is_mid_frame();
+        if inside_frame || !self.session.is_greeted() {
+            self.frame_since.get_or_insert_with(Instant::now);
+        } else {
+            self.frame_since = None;
+        }
+        let is_long = self.has_long_input();
+        let deadline = match self.frame_since {
+            Some(since) if self.refusal().is_some() => since + RESERVE_HELLO_TIME,
+            Some(since) => since + self.context.time_limit,
+            None => self.quiet_since + QUIET_TIME,
+        };
+        let completed = self.session.completed();
+        let input_bytes = self.input_bytes();
+        // `late` waits without a stall limit, so it must not run during a long transaction.
+        let has_deadline = self.frame_since.is_some() || !is_long;
+        let stalled = stall_limit(&self.context.budget, is_long);
+        let spare = self.input.spare_within(input_bytes);
+        let read = self.ahead.read(&mut self.stream, spare);
+        let received = tokio::select! {
+            // After a read the session also does the other work, so most wake-ups poll nothing else.
+            biased;
+            received = read => received?,
+            () = completed => return Ok(()),
+            () = notified => return Ok(()),
+            () = Self::map_changed(&mut self.maps) => return Ok(()),
+            wakeup = self.wakeups.next(has_deadline.then_some(deadline)) => return match wakeup {
+                Wakeup::Stop => self.shut_down().await,
+                Wakeup::Deadline => self.late().await,
+            },
+            () = stalled => return Err(self.refuse_stalled_request()),
+        };
+        self.take(received)
+    }
+
+    /// The capacity to which the input may grow, unless a single request needs more.
+    fn input_bytes(&self) -> usize {
+        if !self.context.budget.is_plentiful() {
+            INPUT_BYTES
+        } else if P::IS_PIPELINED {
+            PIPELINE_BYTES
+        } else if self.context.may_read_files {
+            // The thread's other connections wait while this one executes its input.
+            INPUT_BYTES
+        } else {
+            PLENTIFUL_INPUT_BYTES
+        }
+    }
+
+    /// The server stops: pending groups are still answered, and delayed answers are still sent.
+    pub(super) async fn shut_down(&mut self) -> Result<(), ConnectionEnd> {
+        if !self.held.is_empty() {
+            return Ok(());
+        }
+        if !self.session.has_pending() {
+            return Err(ConnectionEnd::Shutdown);
+        }
+        self.session.completed().await;
+        Ok(())
+    }
+
+    /// No input came in time. A peer inside a frame or without a hello gets an error; a quiet peer's buffers are
+    /// freed.
+    async fn late(&mut self) -> Result<(), ConnectionEnd> {
+        if self.frame_since.is_some() {
+            let seconds = self.context.time_limit.as_secs_f64();
+            let text = if let Some(reason) = self.refusal() {
+                reason.to_string()
+            } else if self.session.is_greeted() {
+                let request = P::REQUEST;
+                format!("a {request} was not complete within {seconds} s of its first byte")
+            } else {
+                format!("the hello was not complete within {seconds} s")
+            };
+            P::write_error(&text, &mut self.output);
+            return Err(ConnectionEnd::ClosedWithReason(CloseReason::Late));
+        }
+        self.input.release();
+        self.set_quiet(true);
+        self.update_charge();
+        self.quiet_since = Instant::now();
+        if !self.held.is_empty() {
+            return Ok(());
+        }
+        let completed = self.session.completed();
+        tokio::select! {
+            ready = self.stream.socket().readable() => return Ok(ready?),
+            () = completed => return Ok(()),
+            () = Self::map_changed(&mut self.maps) => return Ok(()),
+            () = self.wakeups.stop() => {}
+        }
+        self.shut_down().await
+    }
+
+    fn take(&mut self, received: usize) -> Result<(), ConnectionEnd> {
+        if received == 0 {
+            return Err(ConnectionEnd::PeerClosed);
+        }
+        self.end_request_turn();
+        self.read_at = Instant::now();
+        self.quiet_since = self.read_at;
+        self.session.read_at(self.read_at);
+        self.socket_buffer.received(self.stream.socket(), received);
+        self.set_quiet(false);
+        self.input.filled(received);
+        self.bytes_received += received as u64;
+        Ok(())
+    }
+}
