@@ -79,7 +79,11 @@ REDIS_BENCHMARK = ClientSeries(
         "gets, short pipelines": "-t get -P 16 -n 1000000",
         "gets, no pipelines": "-t get -P 1 -n 150000",
     },
-    {"batchkv": STORES["batchkv-resp"], "Redis": STORES["redis"]},
+    {
+        "batchkv": STORES["batchkv-resp"],
+        "batchkv, one thread": replace(STORES["batchkv-resp"], flags=STORES["batchkv-resp"].flags.replace("{threads}", "1")),
+        "Redis": STORES["redis"],
+    },
     client_series.redis_benchmark_rate,
     ops_text,
 )
