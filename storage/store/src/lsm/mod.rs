@@ -10,8 +10,8 @@
 //!
 //! 1. The writes of a key have rising sequence numbers in the order in which they take effect: a write holds the lock of the
 //!    key's stripe from the moment it takes its number to its end. Reads return the highest number.
-//! 2. A cached recent record is always the key's current one: it is inserted and changed only under the lock of the key's
-//!    stripe. A get that finds none takes that lock, so a record may be evicted at any time.
+//! 2. A cached recent record is always the key's current one: gets, puts and deletes change the cache only under the lock
+//!    of the key's stripe. A get that finds no record there takes that lock, so an eviction needs none.
 //! 3. No read asks for an earlier sequence number, so compaction may drop overwritten records at once ([`NO_SNAPSHOT`]).
 //!    An export that is under way keeps the files that it began with.
 
@@ -40,7 +40,7 @@ use self::compaction::Compactor;
 pub use self::files::{FilesReport, LsmFiles, check};
 use self::garbage::Garbage;
 use self::mark::{MARK_KEY, Mark};
-use self::record_cache::RecordCache;
+use self::record_cache::{RECORD_CACHE_BYTES_MAX, RecordCache};
 use self::stored_value::MetaTag;
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
@@ -96,7 +96,7 @@ pub struct Lsm {
 /// The engine's memory limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LsmMemory {
-    /// Bytes for recently used records and for blocks of files, half for each.
+    /// Bytes for recently used records and for blocks of files, half for each. The records get at most 32 GiB.
     pub cache_bytes: u64,
     /// Bytes for unflushed data. With more than that, the engine [is behind](DiskEngine::is_behind).
     pub unflushed_bytes: u64,
@@ -126,8 +126,10 @@ impl Lsm {
     /// they have another number of partitions.
     pub fn open(directory: &Path, partitions: u32, memory: LsmMemory) -> io::Result<Self> {
         let numbers = SequenceNumberCounter::default();
-        let cache_bytes = memory.cache_bytes / 2;
-        let blocks = Arc::new(Cache::with_capacity_bytes(cache_bytes));
+        let record_bytes = (memory.cache_bytes / 2).min(RECORD_CACHE_BYTES_MAX);
+        let blocks = Arc::new(Cache::with_capacity_bytes(
+            memory.cache_bytes - record_bytes,
+        ));
         let tree = open_tree(directory, &blocks, &numbers)?;
         let mark = mark(&tree)?;
         check_partitions(mark, partitions)?;
@@ -155,7 +157,7 @@ impl Lsm {
             ),
             stripes: (0..STRIPES).map(|_| Mutex::new(())).collect(),
             hasher: RandomState::new(),
-            recent: RecordCache::within(cache_bytes, partitions),
+            recent: RecordCache::within(record_bytes, partitions),
             blocks,
             unflushed_bytes: AtomicU64::new(0),
             unflushed_bytes_max: memory.unflushed_bytes,
@@ -200,9 +202,12 @@ impl Lsm {
     /// Removes a record, and returns its version and deadline.
     fn remove(&self, partition: u32, key: Key<'_>) -> io::Result<Option<Meta>> {
         let _locked = self.lock(key);
-        let found = self
-            .find(partition, key, &mut Vec::new())?
-            .map(|record| record.meta);
+        let found = match self.recent.remove(partition, key) {
+            Some(cached) => Some(cached),
+            None => self
+                .search(partition, key)?
+                .map(|stored| self.tag.decode(&stored).meta),
+        };
         if found.is_some() {
             self.insert_tombstone(partition, key);
         }

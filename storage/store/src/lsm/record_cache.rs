@@ -5,15 +5,16 @@
 
 use std::sync::OnceLock;
 
-use batchkv_protocol::record::{Effect, Record};
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{AnswerSink, Counters, Key};
 
 use crate::engine::{Delegate, Engine, WindowOperation};
 use crate::eviction::{EvictionPolicy, Evictor};
 use crate::partitioned::Partitioned;
 
-/// The address space of a store has room for twice as much.
-const BYTES_MAX: u64 = 32 << 30;
+/// The largest cache: half of the 64 GiB that a store can address.
+pub(super) const RECORD_CACHE_BYTES_MAX: u64 = 32 << 30;
 /// A record may take one part in this many of the cache. A longer one would evict too many others.
 const RECORD_SHARE: u64 = 16;
 
@@ -27,10 +28,9 @@ pub(super) struct RecordCache {
 }
 
 impl RecordCache {
-    /// The cache exceeds `bytes` only if its empty tables would take more than half of them.
+    /// `bytes` is at most [`RECORD_CACHE_BYTES_MAX`]. The cache exceeds them only if its empty tables would take more than half of them.
     pub(super) fn within(bytes: u64, partitions: u32) -> Self {
-        let bytes = bytes.min(BYTES_MAX);
-        let records = Partitioned::as_cache(partitions, bytes as usize);
+        let records = Partitioned::for_cache(partitions, bytes as usize);
         Self {
             bytes_max: bytes.max(2 * records.memory_bytes()),
             records,
@@ -75,15 +75,15 @@ impl RecordCache {
     /// Returns whether the key had a record here. It has the new one afterwards, or none.
     pub(super) fn put(&self, partition: u32, key: Key<'_>, record: Record<'_>) -> bool {
         let bytes = (key.len() + record.value.len()) as u64;
-        if bytes > self.bytes_max / RECORD_SHARE {
-            return self.remove(partition, key);
+        if bytes > self.bytes_max / RECORD_SHARE || record.value.len() > VALUE_BYTES_MAX {
+            return self.remove(partition, key).is_some();
         }
-        self.make_room(bytes);
+        self.evict_for(bytes);
         self.records.cache(partition, key, record)
     }
 
-    /// Returns whether the key had a record here.
-    pub(super) fn remove(&self, partition: u32, key: Key<'_>) -> bool {
+    /// Returns the version and deadline of the record that the key had here.
+    pub(super) fn remove(&self, partition: u32, key: Key<'_>) -> Option<Meta> {
         self.records.uncache(partition, key)
     }
 
@@ -91,14 +91,16 @@ impl RecordCache {
         self.records.memory_bytes()
     }
 
-    fn make_room(&self, bytes: u64) {
+    /// Evicts until a record of `bytes` fits.
+    fn evict_for(&self, bytes: u64) {
         if self.records.memory_bounds().memory_bytes + bytes < self.bytes_max / 2 {
             return;
         }
         let evictor = self
             .evictor
             .get_or_init(|| Evictor::new(EvictionPolicy::Any, self.bytes_max));
-        while evictor.lacks_room(&self.records, bytes) {
+        // The evictor lets versions that reads have assigned exceed a limit. Here they count.
+        while evictor.lacks_room(&self.records, bytes + self.records.read_version_bytes()) {
             let sampled = evictor.sample_victims(&self.records, self.partitions, 0);
             let listed = || evictor.list_victims(&self.records, 0..self.partitions, 0);
             let Some((partition, keys)) = sampled.or_else(listed) else {
@@ -117,6 +119,7 @@ mod tests {
 
     use super::*;
     use crate::engine::PlainOnly;
+    use crate::read_versions;
 
     const CACHE_BYTES: u64 = 2 << 20;
     const PARTITIONS: u32 = 4;
@@ -194,6 +197,27 @@ mod tests {
                 cache.bytes()
             );
         }
+    }
+
+    #[test]
+    fn versions_that_reads_have_assigned_count_against_the_bytes() {
+        let cache = RecordCache::within(CACHE_BYTES, 1);
+        let meta = Meta {
+            version: read_versions::after(0),
+            deadline: 0,
+        };
+        for number in 0..100_000_u32 {
+            cache.put(
+                0,
+                (&number.to_le_bytes()).into(),
+                Record {
+                    value: &[1; 16],
+                    meta,
+                },
+            );
+        }
+        assert!(cache.records.read_version_bytes() > CACHE_BYTES / 8);
+        assert!(cache.bytes() <= CACHE_BYTES, "{}", cache.bytes());
     }
 
     #[test]

@@ -1,10 +1,11 @@
-//! The engine as a cache before another engine, which has the records that this one lacks.
+//! The methods by which the engine `lsm` uses a store of this engine as its cache of records.
 
 use batchkv_cpu::with_best_instructions;
-use batchkv_protocol::record::Record;
+use batchkv_protocol::record::{Meta, Record};
 use batchkv_protocol::{AnswerSink, Counters, Operation};
 
 use super::Partitioned;
+use super::get::NoValue;
 use super::key::Key;
 use super::slab::Slab;
 use super::table::Finding;
@@ -13,12 +14,12 @@ use crate::engine::{Delegate, WindowOperation};
 
 impl Partitioned {
     /// A store for about `bytes`, whose owner evicts. It reserves little address space, since the process may have a limit on that.
-    pub(crate) fn as_cache(partitions: u32, bytes: usize) -> Self {
+    pub(crate) fn for_cache(partitions: u32, bytes: usize) -> Self {
         Self::with_slab(partitions, Slab::with_address_space(2 * bytes, None))
     }
 
-    /// Answers the gets of the records that it has, unless they have expired. `execute` gets all other operations, and returns
-    /// whether the answer has room. Returns the number of applied operations.
+    /// Answers the gets of the records that it has, and passes those of expired ones to `delegate`. `execute` gets all other
+    /// operations, and returns whether the answer fits. Returns the number of applied operations.
     pub(crate) fn apply_cached<A: AnswerSink>(
         &self,
         operations: &[WindowOperation<'_>],
@@ -34,14 +35,15 @@ impl Partitioned {
                 counters,
                 delegate,
                 |hint, placed, answers, counters, delegate| {
-                    if let Operation::Get { .. } = placed.operation
-                        && let lookup = &mut self.lookup(placed.partition, hint.key)
-                        && let Ok(fits) =
-                            self.get(lookup, placed.position, answers, counters, delegate)
-                    {
-                        return fits;
+                    if !matches!(placed.operation, Operation::Get { .. }) {
+                        return execute(placed, answers, counters, delegate);
                     }
-                    execute(placed, answers, counters, delegate)
+                    let lookup = &mut self.lookup(placed.partition, hint.key);
+                    match self.get(lookup, placed.position, answers, counters, delegate) {
+                        Ok(fits) => fits,
+                        Err(NoValue::Expired) => delegate.execute(placed, answers, counters),
+                        Err(NoValue::Absent) => execute(placed, answers, counters, delegate),
+                    }
                 },
             ))
         })
@@ -63,9 +65,9 @@ impl Partitioned {
         was_cached
     }
 
-    /// Removes a record, and returns whether the key had one.
-    pub(crate) fn uncache(&self, partition: u32, key: batchkv_protocol::Key<'_>) -> bool {
+    /// Removes a record, and returns its version and deadline.
+    pub(crate) fn uncache(&self, partition: u32, key: batchkv_protocol::Key<'_>) -> Option<Meta> {
         let lookup = &mut self.lookup(partition, Key::new(key, &self.secrets));
-        self.remove(lookup).is_some()
+        self.remove(lookup)
     }
 }

@@ -110,8 +110,8 @@ impl Partitioned {
         }
     }
 
-    /// Call it before the operation of `hint` is executed. If its value is long, this prefetches the whole value of one of the
-    /// `later` operations. A window's long values together would not fit into the first-level cache.
+    /// If the value of `hint` is long, this prefetches more of the value that is two operations ahead. The stages cannot do that,
+    /// because a window's long values together do not fit into the first-level cache.
     #[inline(always)]
     pub(super) fn prefetch_long_value(&self, hint: &Hint<'_, '_>, later: &[Option<Hint<'_, '_>>]) {
         if hint.locator.short_bytes() > BLOCK_START_BYTES

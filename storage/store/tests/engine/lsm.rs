@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::{fs, io};
 
-/// So little memory that the cache of records evicts after about 50 KiB, and takes no record above 9 KiB.
+/// So little memory that the cache of records has its smallest size. It then evicts soon, and takes no record above 12 KiB.
 const MEMORY: LsmMemory = LsmMemory {
     cache_bytes: 8 << 10,
     unflushed_bytes: 16 << 20,
@@ -217,13 +217,14 @@ fn reads_return_the_last_write_while_other_threads_evict() {
     let directory = Directory::new();
     let engine = directory.open();
     let write_and_read = |thread: u8| {
-        let (mut session, mut stream) = (Session::new(&engine), Stream(u64::from(thread) + 1));
+        let mut session = Session::new(&engine);
+        let mut stream = Stream(u64::from(thread) + 1);
         let mut expected = vec![Answered::Missing; 256];
         for round in 0..10_000_u32 {
             let written = stream.below(256) as u8;
             // Every sixteenth value is too long for the cache.
             let bytes = if round % 16 == 0 {
-                10_000
+                20_000
             } else {
                 100 + stream.below(400) as usize
             };
