@@ -120,8 +120,7 @@ pub async fn serve_with<X: Executor>(
     let mut stats = Stats::new(config.threads);
     stats.evictor = executor.evictor().cloned().unwrap_or_default();
     let stats = Arc::new(stats);
-    let budget =
-        Arc::new(Budget::new(config.buffer_bytes_max).beside_records(config.max_memory_bytes));
+    let budget = Arc::new(budget(&config, &*executor));
     let observer = observer(&config, &executor, &stats, &budget);
     let identity = Arc::new(identity(&config, &map));
     let listeners: Listeners = listeners.into();
@@ -143,7 +142,6 @@ pub async fn serve_with<X: Executor>(
     let context = |thread| ThreadContext {
         access: access.clone(),
         executor: executor.clone(),
-        may_read_files: executor.records().is_some_and(|it| it.on_disk().is_some()),
         #[cfg(feature = "dispatch")]
         dispatcher: dispatcher.clone(),
         identity: identity.clone(),
@@ -274,6 +272,13 @@ fn dispatcher<X: DynExecutor + ?Sized>(
 }
 
 /// The description of this server that clients receive.
+fn budget(config: &Config, executor: &(impl DynExecutor + ?Sized)) -> Budget {
+    let has_engine_files = executor.records().is_some_and(|it| it.on_disk().is_some());
+    Budget::new(config.buffer_bytes_max)
+        .beside_records(config.max_memory_bytes)
+        .beside_engine_files(has_engine_files)
+}
+
 fn identity(config: &Config, map: &Arc<SharedMap>) -> ServerIdentity {
     ServerIdentity {
         server_index: config.server_index,

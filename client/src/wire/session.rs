@@ -381,19 +381,20 @@ impl<X: PipelinedRequest> RequestSlot<X> {
             let exchange = self.exchange.as_mut().expect("checked by the caller");
             let id = self.id;
             loop {
-                let first = index;
                 let values = exchange.take_values(index, frame);
                 tally.add_values(values);
                 index += values;
+                let after_values = index;
                 // With a constant as the answer, the compiler leaves out the request's code for all other kinds.
-                while frame.take_stored() {
+                while frame.take_if_stored() {
                     exchange
                         .answer(index, Answer::Stored)
                         .map_err(|wrong| AnswerError::Kind { id, index, wrong })?;
                     tally.add(&Answer::Stored);
                     index += 1;
                 }
-                if index > first + values {
+                let has_taken_stored = index > after_values;
+                if has_taken_stored {
                     continue;
                 }
                 let Some(answer) = frame.next_answer()? else {

@@ -1,6 +1,6 @@
 //! Bounds on the memory of all connections together.
 //!
-//! A peer that stops reading occupies memory: a request frame, the answers of one step, its TLS session, and the
+//! A peer that stops reading occupies memory: its input, the answers of one step, its TLS session, and the
 //! socket's buffers in both directions. The more peers are stalled, the less is answered at once.
 //! `socket_buffer.rs` bounds the sockets' receive buffers. Their send buffers keep their size: with 16 KiB, each write to a slow
 //! reader waits 40 ms.
@@ -9,9 +9,9 @@
 //! |---|---|
 //! | socket, to send | 256 KiB, of which 16 KiB unsent |
 //! | socket, to receive | 16 to 192 KiB, by its use |
-//! | input | 32 KiB per connection; up to 128 KiB while memory is plentiful, or 256 KiB for Redis clients |
+//! | input | 32 KiB per connection; up to 128 KiB while at most 64 are open, and 256 KiB for Redis clients while memory is plentiful |
 //! | window of 64 operations | about 12 KiB per thread |
-//! | answers | about 288 KiB per thread |
+//! | answers | up to 512 KiB per thread, of which short values touch 288 |
 //!
 //! Long requests and answers wait for their `turns`. A connection is closed only if its other memory grows beyond the budget.
 //!
@@ -44,10 +44,15 @@ use crate::net::socket_buffer::SocketBufferPool;
 const STALLED_PEERS_MAX: [usize; 2] = [32, 128];
 /// Bytes of answers that are written at once while few peers are stalled. One frame per write costs a tenth of the throughput.
 const ANSWER_BYTES: usize = 2 * FRAME_BYTES;
-/// The same while memory is also plentiful: a socket's capacity. Each write wakes the client, so longer writes save its time, too.
-const PLENTIFUL_ANSWER_BYTES: usize = 4 * FRAME_BYTES;
+/// The same in a [long step](Budget::allows_long_steps): a socket's capacity.
+const LONG_ANSWER_BYTES: usize = 4 * FRAME_BYTES;
 /// A thread frees an empty buffer for answers above this capacity. The last frame of a write may double the buffer.
-pub(crate) const ANSWER_BUFFER_BYTES_MAX: usize = 2 * PLENTIFUL_ANSWER_BYTES;
+pub(crate) const ANSWER_BUFFER_BYTES_MAX: usize = 2 * LONG_ANSWER_BYTES;
+
+/// Long steps need at most this many open connections, and this many stalled peers. A thousand peers that stop reading thus cost
+/// about as much as with short steps.
+const LONG_STEP_CONNECTIONS_MAX: usize = 64;
+const LONG_STEP_STALLED_PEERS_MAX: usize = 4;
 
 /// The most memory that an empty input buffer keeps: while a quarter of the budget is in use, while half is, and beyond that.
 pub(crate) const KEPT_BYTES_MAX: [usize; 3] = [4 * FRAME_BYTES, 2 * REQUEST_FRAME_BYTES, 4 << 10];
@@ -67,6 +72,8 @@ const LINGERING_BYTES_MAX: u64 = 4 << 20;
 pub struct Budget {
     bytes_max: u64,
     pending_bytes_max: u64,
+    /// Whether the engine keeps its records in files, so that a get may wait for the disk.
+    has_engine_files: bool,
     bytes: AtomicU64,
     /// Bytes of pending groups and their answers, which are part of `bytes`.
     pending_bytes: AtomicU64,
@@ -76,6 +83,8 @@ pub struct Budget {
     read_ahead_bytes: AtomicU64,
     /// Wakes connections that wait until pending groups of others are answered.
     finished: Notify,
+    /// Open connections of batchkv's and Redis' protocols.
+    connections: AtomicUsize,
     stalled_peers: AtomicUsize,
     turns: TurnQueues,
     /// Permits for the fixed buffers of HTTP and gRPC connections: three quarters of the budget.
@@ -83,6 +92,10 @@ pub struct Budget {
     pub(crate) gateway_connections: tokio::sync::Semaphore,
     pub(crate) socket_buffers: Arc<SocketBufferPool>,
 }
+
+/// Counts a connection as open until it is dropped.
+#[derive(Debug)]
+pub(crate) struct ConnectedPeer<'a>(&'a Budget);
 
 /// A peer that must read its answers before the server executes more of its requests.
 #[derive(Debug)]
@@ -109,11 +122,13 @@ impl Budget {
         Self {
             bytes_max,
             pending_bytes_max: bytes_max / PENDING_SHARE,
+            has_engine_files: false,
             bytes: AtomicU64::new(0),
             pending_bytes: AtomicU64::new(0),
             exempt_bytes: AtomicU64::new(0),
             read_ahead_bytes: AtomicU64::new(0),
             finished: Notify::new(),
+            connections: AtomicUsize::new(0),
             stalled_peers: AtomicUsize::new(0),
             turns: TurnQueues::new(bytes_max),
             #[cfg(feature = "gateway")]
@@ -128,6 +143,12 @@ impl Budget {
     pub(crate) fn beside_records(mut self, max_memory_bytes: Option<u64>) -> Self {
         let share = max_memory_bytes.unwrap_or(u64::MAX) / RECORDS_SHARE;
         self.pending_bytes_max = self.pending_bytes_max.min(share.max(PENDING_BYTES_MIN));
+        self
+    }
+
+    /// Keeps the steps of connections short if the engine has files. The thread's other connections wait during a step.
+    pub(crate) fn beside_engine_files(mut self, has_engine_files: bool) -> Self {
+        self.has_engine_files = has_engine_files;
         self
     }
 
@@ -192,6 +213,28 @@ impl Budget {
         self.bytes.load(Ordering::Relaxed) < self.pending_bytes_max.min(self.bytes_max / 16)
     }
 
+    /// Whether a connection may read, execute and answer more before it yields. Each write wakes the client, so fewer writes save
+    /// time on both sides.
+    pub(crate) fn allows_long_steps(&self) -> bool {
+        let has_few_stalled =
+            self.stalled_peers.load(Ordering::Relaxed) <= LONG_STEP_STALLED_PEERS_MAX;
+        !self.has_engine_files
+            && self.has_few_connections()
+            && has_few_stalled
+            && self.is_plentiful()
+    }
+
+    /// Whether connections may keep the input buffers of long steps.
+    pub(crate) fn has_few_connections(&self) -> bool {
+        self.connections.load(Ordering::Relaxed) <= LONG_STEP_CONNECTIONS_MAX
+    }
+
+    /// Counts a connection as open.
+    pub(crate) fn connected(&self) -> ConnectedPeer<'_> {
+        self.connections.fetch_add(1, Ordering::Relaxed);
+        ConnectedPeer(self)
+    }
+
     #[inline]
     fn used_bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
@@ -229,13 +272,11 @@ impl Budget {
     }
 
     /// About how many bytes of answers a connection produces at present before it writes them. They stay in memory if
-    /// the peer stops reading. The thread's other connections wait meanwhile, so gets that `may_read_files` get no long writes.
-    pub(crate) fn answer_bytes(&self, may_read_files: bool) -> usize {
+    /// the peer stops reading.
+    pub(crate) fn answer_bytes(&self) -> usize {
         let [few, some] = STALLED_PEERS_MAX;
         match self.stalled_peers.load(Ordering::Relaxed) {
-            stalled if stalled <= few && self.is_plentiful() && !may_read_files => {
-                PLENTIFUL_ANSWER_BYTES
-            }
+            _ if self.allows_long_steps() => LONG_ANSWER_BYTES,
             stalled if stalled <= few => ANSWER_BYTES,
             stalled if stalled <= some => FRAME_BYTES,
             _ => REQUEST_FRAME_BYTES,
@@ -297,6 +338,12 @@ impl Charge {
     }
 }
 
+impl Drop for ConnectedPeer<'_> {
+    fn drop(&mut self) {
+        self.0.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Drop for StalledPeer<'_> {
     fn drop(&mut self) {
         self.0.stalled_peers.fetch_sub(1, Ordering::Relaxed);
@@ -328,26 +375,39 @@ mod tests {
         let sizes = [ANSWER_BYTES, FRAME_BYTES, REQUEST_FRAME_BYTES];
         for (peers_max, sizes) in STALLED_PEERS_MAX.into_iter().zip(sizes.windows(2)) {
             stalled.resize_with(peers_max, || budget.stalled());
-            assert_eq!(budget.answer_bytes(false), sizes[0]);
+            assert_eq!(budget.answer_bytes(), sizes[0]);
             stalled.push(budget.stalled());
-            assert_eq!(budget.answer_bytes(false), sizes[1]);
+            assert_eq!(budget.answer_bytes(), sizes[1]);
         }
         stalled.truncate(1);
-        assert_eq!(budget.answer_bytes(false), ANSWER_BYTES);
+        assert_eq!(budget.answer_bytes(), ANSWER_BYTES);
     }
 
     #[test]
-    fn long_writes_need_plentiful_memory_few_stalled_peers_and_an_engine_in_memory() {
-        let budget = Arc::new(Budget::new(16 << 20));
-        assert_eq!(budget.answer_bytes(false), PLENTIFUL_ANSWER_BYTES);
-        assert_eq!(budget.answer_bytes(true), ANSWER_BYTES);
-        let mut charge = budget.charge();
-        assert!(charge.set(1 << 20));
-        assert_eq!(budget.answer_bytes(false), ANSWER_BYTES);
-        drop(charge);
-        let _stalled: Vec<_> = (0..=STALLED_PEERS_MAX[0])
+    fn long_steps_need_few_connections_few_stalled_peers_plentiful_memory_and_an_engine_in_memory()
+    {
+        assert!(
+            !Budget::new(1 << 30)
+                .beside_engine_files(true)
+                .allows_long_steps()
+        );
+        let budget = Arc::new(Budget::new(1 << 30));
+        let _connected: Vec<_> = (0..LONG_STEP_CONNECTIONS_MAX)
+            .map(|_| budget.connected())
+            .collect();
+        let _stalled: Vec<_> = (0..LONG_STEP_STALLED_PEERS_MAX)
             .map(|_| budget.stalled())
             .collect();
-        assert_eq!(budget.answer_bytes(false), FRAME_BYTES);
+        let another = budget.connected();
+        assert!(!budget.allows_long_steps());
+        drop(another);
+        let another = budget.stalled();
+        assert!(!budget.allows_long_steps());
+        drop(another);
+        let mut charge = budget.charge();
+        assert!(charge.set(64 << 20));
+        assert!(!budget.allows_long_steps());
+        drop(charge);
+        assert_eq!(budget.answer_bytes(), LONG_ANSWER_BYTES);
     }
 }

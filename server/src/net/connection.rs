@@ -1,7 +1,7 @@
 //! One connection's socket: the server reads requests from it, passes them to the session, and writes the answers.
 //!
 //! While the socket has no room for answers, the connection reads nothing and executes nothing. A peer that does not
-//! read thus gets back-pressure, and its answers are not buffered. It costs the request frame that is being answered,
+//! read thus gets back-pressure, and its answers are not buffered. It costs the input that is being answered,
 //! the socket's buffers, and the rest of one write. [`budget`](crate::budget) bounds them.
 //! Only for clients of Redis, which may write a whole pipeline first, the connection reads ahead meanwhile.
 //!
@@ -63,8 +63,6 @@ pub(crate) struct ThreadContext<X: ?Sized> {
     /// Decides who may connect.
     pub(crate) access: AccessControl,
     pub(crate) executor: Arc<X>,
-    /// Whether a get may wait for the disk, because the engine keeps its records in files.
-    pub(crate) may_read_files: bool,
     #[cfg(feature = "dispatch")]
     pub(crate) dispatcher: Arc<crate::dispatch::Dispatcher<X>>,
     pub(crate) identity: Arc<ServerIdentity>,
@@ -126,6 +124,8 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     /// Set if the client is sent partition maps.
     maps: Option<watch::Receiver<()>>,
     input: P::Input,
+    /// Whether `input` may have grown in [long steps](Budget::allows_long_steps).
+    has_long_step_input: bool,
     /// Received bytes that follow those of `input`.
     ahead: ReadAhead,
     /// Answers that the socket did not take at once.
@@ -157,6 +157,7 @@ pub(crate) async fn serve<X: DynExecutor + ?Sized, P: Protocol<X>>(
     context: &ThreadContext<X>,
 ) {
     open.dropped = true;
+    let _connected = context.budget.connected();
     let mut connection = Connection::<X, P>::new(stream, context);
     connection.session.let_in(peer);
     connection.session.connected(&connection.stream);
@@ -226,6 +227,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             client: None,
             maps: None,
             input: P::Input::default(),
+            has_long_step_input: false,
             ahead: ReadAhead::default(),
             output: P::Output::default(),
             held: DelayedResponses::new(context.budget.clone()),
@@ -324,9 +326,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             &mut scratch,
             &mut self.input,
             &mut answers,
-            self.context
-                .budget
-                .answer_bytes(self.context.may_read_files),
+            self.context.budget.answer_bytes(),
         );
         self.context.scratch.set(scratch);
         if !answers.is_empty() {

@@ -40,9 +40,11 @@ impl ConnectionThread {
             .name(format!("{THREAD_NAME}{}", context.thread))
             .spawn(move || {
                 let tasks = LocalSet::new();
-                // The future of `block_on` is polled whenever any task wakes, so it only waits for a task of its own.
+                // This loop is a task, because `block_on` polls its own future whenever any connection wakes.
                 let serving = tasks.spawn_local(serve_connections(context, inbox));
-                tasks.block_on(&runtime, serving).unwrap_or(1)
+                let ended = tasks.block_on(&runtime, serving);
+                // A panic of the loop counts as one.
+                ended.unwrap_or(1)
             })?;
         Ok(Self { accepted, handle })
     }

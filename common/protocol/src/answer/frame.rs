@@ -177,7 +177,7 @@ impl<'a> AnswerFrame<'a> {
 
     /// Takes the piece's next answer if it is [`Answer::Stored`]. This is a fast path, as [`next_value`](Self::next_value) is.
     #[inline(always)]
-    pub fn take_stored(&mut self) -> bool {
+    pub fn take_if_stored(&mut self) -> bool {
         let is_stored =
             self.answers_left != 0 && self.reader.bytes.get(self.reader.at) == Some(&TAG_STORED);
         if is_stored {

@@ -69,7 +69,7 @@ impl<D: Directory> Log<D> {
         let policy = durability.sync;
         let rules = CommitRules {
             policy,
-            // With `always` it does write them, but only `pass` wakes it.
+            // No append wakes the committer. With `always`, `pass` wakes it, and it then writes the records.
             is_written_by_committer: false,
             sync_after_bytes: UNSYNCED_BYTES.min(durability.segment_bytes / 4),
         };
@@ -153,7 +153,7 @@ where
             return decision;
         }
         if self.policy() == SyncPolicy::Always {
-            // Records that no longer wait are in the committer's present sync.
+            // If no record is unwritten, the committer is already syncing those of this mark.
             if self.waiting_bytes() > 0 {
                 self.signals.work();
             }

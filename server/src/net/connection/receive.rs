@@ -16,9 +16,9 @@ use crate::stats::CloseReason;
 
 /// Capacity for requests: one full frame and the next.
 const INPUT_BYTES: usize = 2 * REQUEST_FRAME_BYTES;
-/// While memory is plentiful, the input grows to this capacity if reads fill it. A load of puts then needs fewer writes of answers.
-const PLENTIFUL_INPUT_BYTES: usize = 8 * REQUEST_FRAME_BYTES;
-/// The same for a pipeline, whose commands are longer.
+/// In long steps, the input grows to this capacity while reads fill it. A load of puts then needs fewer writes of answers.
+const LONG_INPUT_BYTES: usize = 8 * REQUEST_FRAME_BYTES;
+/// The capacity to which the input of a pipeline grows while reads fill it.
 const PIPELINE_BYTES: usize = 256 << 10;
 /// A connection that is quiet for this long frees its buffers.
 const QUIET_TIME: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         let spare = self.input.spare_within(input_bytes);
         let read = self.ahead.read(&mut self.stream, spare);
         let received = tokio::select! {
-            // After a read the session also does the other work, so most wake-ups poll nothing else.
+            // Most wake-ups bring input. The step after a read also handles completions, delayed answers and maps.
             biased;
             received = read => received?,
             () = completed => return Ok(()),
@@ -83,16 +83,15 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     }
 
     /// The capacity to which the input may grow, unless a single request needs more.
-    fn input_bytes(&self) -> usize {
-        if !self.context.budget.is_plentiful() {
-            INPUT_BYTES
-        } else if P::IS_PIPELINED {
+    fn input_bytes(&mut self) -> usize {
+        let budget = &self.context.budget;
+        if P::IS_PIPELINED && budget.is_plentiful() {
             PIPELINE_BYTES
-        } else if self.context.may_read_files {
-            // The thread's other connections wait while this one executes its input.
-            INPUT_BYTES
+        } else if budget.allows_long_steps() {
+            self.has_long_step_input = true;
+            LONG_INPUT_BYTES
         } else {
-            PLENTIFUL_INPUT_BYTES
+            INPUT_BYTES
         }
     }
 

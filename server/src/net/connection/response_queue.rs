@@ -11,12 +11,13 @@ use crate::executor::commit_wait::{CommitWait, ReleaseDecision};
 use crate::net::budget::{ANSWER_BUFFER_BYTES_MAX, Budget};
 
 /// Upper bound on the memory of a connection's delayed answers. The connection produces them while the disk syncs.
-/// Their buffers are mostly a quarter full.
+/// Their buffers are mostly less than half full.
 const DELAYED_BYTES_MAX: u64 = 16 << 20;
 /// Answers up to this length are copied into a smaller buffer when they are delayed.
 const SMALL_BYTES: usize = 4 << 10;
-/// Upper bound on the spare buffers for delayed answers that a thread keeps.
-const BUFFERS_KEPT_MAX: usize = 64;
+/// Upper bounds on the spare buffers for delayed answers that a thread keeps.
+const BUFFERS_KEPT_MAX: usize = 128;
+const KEPT_BYTES_MAX: usize = 32 << 20;
 
 /// A connection's delayed answers.
 #[derive(Debug)]
@@ -113,7 +114,9 @@ impl<B> Drop for DelayedResponses<B> {
 
 /// Keeps an empty buffer for reuse.
 pub(crate) fn keep<B: OutputBuffer>(buffer: B, buffers: &mut SpareBuffers<B>) {
-    if buffers.len() < BUFFERS_KEPT_MAX && buffer.capacity() <= ANSWER_BUFFER_BYTES_MAX {
+    let kept_bytes: usize = buffers.iter().map(B::capacity).sum();
+    let fits = buffers.len() < BUFFERS_KEPT_MAX && kept_bytes + buffer.capacity() <= KEPT_BYTES_MAX;
+    if fits && buffer.capacity() <= ANSWER_BUFFER_BYTES_MAX {
         buffers.push(buffer);
     }
 }

@@ -60,7 +60,7 @@ async fn wait_for_stop(stop: &mut Option<StopFuture>) {
     }
 }
 
-/// Most waits end long before their deadline. So a timer that is set too early is moved only after it has fired.
+/// Most waits end long before their deadline. So the timer moves to a later deadline only after it has fired.
 async fn wait_until(mut timer: Pin<&mut Sleep>, deadline: Option<Instant>) {
     let Some(deadline) = deadline.map(tokio::time::Instant::from_std) else {
         return std::future::pending().await;
