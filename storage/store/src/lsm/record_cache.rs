@@ -1,30 +1,38 @@
 //! A cache of the records that are written or read most: a get that finds its record here searches neither tables nor files.
 //!
-//! It is a store of the engine `partitioned`, so its hits take no lock, and their cache misses overlap. It evicts as a server with
-//! `--when-full` does.
+//! It is a store of the engine `partitioned`, so its hits take no lock, and their cache misses overlap. It evicts by the scores that
+//! `--when-full` uses. But its pages of keys span partitions, because it may have only a few records of each.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{AnswerSink, Counters, Key};
 
-use crate::engine::{Delegate, Engine, WindowOperation};
-use crate::eviction::{EvictionPolicy, Evictor};
+use crate::engine::{Delegate, Engine, PackedKeys, WindowOperation};
+use crate::memory_limit::has_room;
 use crate::partitioned::Partitioned;
+use crate::use_scores::UseScores;
 
 /// The largest cache: half of the 64 GiB that a store can address.
 pub(super) const RECORD_CACHE_BYTES_MAX: u64 = 32 << 30;
 /// A record may take one part in this many of the cache. A longer one would evict too many others.
 const RECORD_SHARE: u64 = 16;
+/// The scores take one part in this many of the cache. [`has_room`] keeps more than that free.
+const SCORES_SHARE: u64 = 32;
+/// An eviction compares at least this many keys, and evicts one part in the second number.
+const PAGE_KEYS: usize = 128;
+const VICTIMS_SHARE: usize = 4;
 
 /// Callers lock a key's stripe before they insert or remove its record here. Evictions need no such lock.
 pub(super) struct RecordCache {
     records: Partitioned,
-    partitions: u32,
     bytes_max: u64,
-    /// Set once the cache is half full. Until then, the evictor's scores would only cost time and memory.
-    evictor: OnceLock<Evictor>,
+    /// Set once the cache is half full. Until then, the scores would only cost time and memory.
+    scores: OnceLock<UseScores>,
+    /// The number of samples so far, which chooses the next one.
+    turns: AtomicU64,
 }
 
 impl RecordCache {
@@ -34,8 +42,8 @@ impl RecordCache {
         Self {
             bytes_max: bytes.max(2 * records.memory_bytes()),
             records,
-            partitions,
-            evictor: OnceLock::new(),
+            scores: OnceLock::new(),
+            turns: AtomicU64::new(0),
         }
     }
 
@@ -51,8 +59,8 @@ impl RecordCache {
         let applied = self
             .records
             .apply_cached(operations, answers, counters, delegate, execute);
-        if let Some(evictor) = self.evictor.get() {
-            evictor.count_uses(&operations[..applied]);
+        if let Some(scores) = self.scores.get() {
+            scores.count_all(&operations[..applied]);
         }
         applied
     }
@@ -96,20 +104,43 @@ impl RecordCache {
         if self.records.memory_bounds().memory_bytes + bytes < self.bytes_max / 2 {
             return;
         }
-        let evictor = self
-            .evictor
-            .get_or_init(|| Evictor::new(EvictionPolicy::Any, self.bytes_max));
-        // The evictor lets versions that reads have assigned exceed a limit. Here they count.
-        while evictor.lacks_room(&self.records, bytes + self.records.read_version_bytes()) {
-            let sampled = evictor.sample_victims(&self.records, self.partitions, 0);
-            let listed = || evictor.list_victims(&self.records, 0..self.partitions, 0);
-            let Some((partition, keys)) = sampled.or_else(listed) else {
+        let scores = self
+            .scores
+            .get_or_init(|| UseScores::within((self.bytes_max / SCORES_SHARE) as usize));
+        // `has_room` lets the versions that reads have assigned exceed its limit. Here they count.
+        while !has_room(
+            &self.records,
+            self.bytes_max,
+            bytes + self.records.read_version_bytes(),
+        ) {
+            if !self.evict_page(scores) {
                 return;
-            };
-            for (key, _) in keys.iter() {
-                self.remove(partition, key.into());
             }
         }
+    }
+
+    /// Evicts the least used quarter of the next keys. Returns `false` if it has found none.
+    fn evict_page(&self, scores: &UseScores) -> bool {
+        let mut keys = PackedKeys::default();
+        // Score, number in `keys`, and partition.
+        let mut page = Vec::new();
+        let mut sampled_share = 0.0;
+        while page.len() < PAGE_KEYS && sampled_share < 1.0 {
+            let turn = self.turns.fetch_add(1, Relaxed);
+            sampled_share += self
+                .records
+                .sample_in_turn(turn, &mut |partition, key, meta| {
+                    page.push((scores.score(key.into()), keys.count(), partition));
+                    keys.push(key, meta);
+                });
+        }
+        page.sort_unstable();
+        for &(_, number, partition) in &page[..page.len().div_ceil(VICTIMS_SHARE)] {
+            let (key, _) = keys.get(number);
+            self.remove(partition, key);
+        }
+        scores.decay(sampled_share / VICTIMS_SHARE as f64);
+        !page.is_empty()
     }
 }
 
@@ -197,6 +228,22 @@ mod tests {
                 cache.bytes()
             );
         }
+    }
+
+    #[test]
+    fn evictions_take_few_samples_although_each_partition_has_few_records() {
+        const RECORDS: u32 = 20_000;
+        let cache = RecordCache::within(16 << 20, 4096);
+        for number in 0..RECORDS {
+            cache.put(
+                number % 4096,
+                (&number.to_le_bytes()).into(),
+                Record::plain(&[1; 1000]),
+            );
+        }
+        assert!(cache.bytes() <= 16 << 20);
+        let samples = cache.turns.load(Relaxed);
+        assert!((1..2 * u64::from(RECORDS)).contains(&samples), "{samples}");
     }
 
     #[test]

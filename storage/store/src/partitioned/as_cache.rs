@@ -12,6 +12,9 @@ use super::table::Finding;
 use super::window::in_windows;
 use crate::engine::{Delegate, WindowOperation};
 
+/// The buckets of one sample. No table has fewer.
+const SAMPLE_BUCKETS: u64 = 16;
+
 impl Partitioned {
     /// A store for about `bytes`, whose owner evicts. It reserves little address space, since the process may have a limit on that.
     pub(crate) fn for_cache(partitions: u32, bytes: usize) -> Self {
@@ -63,6 +66,21 @@ impl Partitioned {
             self.remove(lookup);
         }
         was_cached
+    }
+
+    /// Passes the keys of a few buckets to `sink`, each after its partition. With rising `turn`, the tables take turns, and the samples
+    /// circle through each. Returns the sample's share of all buckets.
+    pub(crate) fn sample_in_turn(&self, turn: u64, sink: &mut dyn FnMut(u32, &[u8], Meta)) -> f64 {
+        let tables = self.tables.len() as u64;
+        let table = &self.tables[(turn % tables) as usize];
+        let partition = (table.number() >> self.table_bits) as u32;
+        let buckets = table.buckets();
+        let first = turn / tables % buckets.div_ceil(SAMPLE_BUCKETS) * SAMPLE_BUCKETS;
+        let end = buckets.min(first + SAMPLE_BUCKETS);
+        self.sample_buckets(table, first..end, &mut |key, meta| {
+            sink(partition, key, meta)
+        });
+        (end - first) as f64 / (buckets * tables) as f64
     }
 
     /// Removes a record, and returns its version and deadline.

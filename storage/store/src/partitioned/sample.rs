@@ -38,7 +38,7 @@ impl Partitioned {
     }
 
     /// Reads in three passes, so that the cache misses of each overlap.
-    fn sample_buckets(
+    pub(super) fn sample_buckets(
         &self,
         table: &Table,
         buckets: Range<u64>,
