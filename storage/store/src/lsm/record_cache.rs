@@ -24,6 +24,8 @@ const SCORES_SHARE: u64 = 32;
 /// An eviction compares at least this many keys, and evicts one part in the second number.
 const PAGE_KEYS: usize = 128;
 const VICTIMS_SHARE: usize = 4;
+/// It ends early when it has freed one part in this many of the cache. A cache of a few long values thus stays full.
+const FREED_SHARE: u64 = 64;
 
 /// Callers lock a key's stripe before they insert or remove its record here. Evictions need no such lock.
 pub(super) struct RecordCache {
@@ -119,7 +121,7 @@ impl RecordCache {
         }
     }
 
-    /// Evicts the least used quarter of the next keys. Returns `false` if it has found none.
+    /// Evicts the least used of the next keys. Returns `false` if it has found none.
     fn evict_page(&self, scores: &UseScores) -> bool {
         let mut keys = PackedKeys::default();
         // Score, number in `keys`, and partition.
@@ -135,11 +137,18 @@ impl RecordCache {
                 });
         }
         page.sort_unstable();
+        let live_bytes = || self.records.memory_bounds().live_bytes;
+        let enough_bytes = live_bytes().saturating_sub(self.bytes_max / FREED_SHARE);
+        let mut evicted = 0;
         for &(_, number, partition) in &page[..page.len().div_ceil(VICTIMS_SHARE)] {
             let (key, _) = keys.get(number);
             self.remove(partition, key);
+            evicted += 1;
+            if live_bytes() < enough_bytes {
+                break;
+            }
         }
-        scores.decay(sampled_share / VICTIMS_SHARE as f64);
+        scores.decay(sampled_share * f64::from(evicted) / page.len().max(1) as f64);
         !page.is_empty()
     }
 }
