@@ -271,7 +271,6 @@ fn dispatcher<X: DynExecutor + ?Sized>(
     ))
 }
 
-/// The description of this server that clients receive.
 fn budget(config: &Config, executor: &(impl DynExecutor + ?Sized)) -> Budget {
     let has_engine_files = executor.records().is_some_and(|it| it.on_disk().is_some());
     Budget::new(config.buffer_bytes_max)
@@ -279,6 +278,7 @@ fn budget(config: &Config, executor: &(impl DynExecutor + ?Sized)) -> Budget {
         .beside_engine_files(has_engine_files)
 }
 
+/// The description of this server that clients receive.
 fn identity(config: &Config, map: &Arc<SharedMap>) -> ServerIdentity {
     ServerIdentity {
         server_index: config.server_index,
