@@ -14,6 +14,7 @@ use crate::targets::bulk;
 pub enum Flaw {
     /// Replies `+(nil)` for a missing key.
     OwnNil,
+    /// Answers only a connection's first read, and closes it at the next. An earlier close could pass for that of an idle connection.
     ClosesAfterEachReply,
     /// Executes the first command of each read, and drops the rest.
     OneCommandPerRead,
@@ -149,13 +150,12 @@ impl UnfinishedStore {
                 input.clear();
             }
             stream.write_all(&replies.concat())?;
-            if hangs_up_after_error && replies.iter().any(|reply| reply.starts_with(b"-ERR")) {
+            let has_error = replies.iter().any(|reply| reply.starts_with(b"-ERR"));
+            if self.has(Flaw::ClosesAfterEachReply) || (hangs_up_after_error && has_error) {
                 return stream.read(&mut room).map(drop);
             }
             let has_remainder = !replies.is_empty() && !input.is_empty();
-            if self.has(Flaw::ClosesAfterEachReply)
-                || (self.has(Flaw::DropsRemainder) && has_remainder)
-            {
+            if self.has(Flaw::DropsRemainder) && has_remainder {
                 break;
             }
         }
