@@ -30,6 +30,8 @@ pub(crate) struct ConnectionMemory {
     unsent_bytes: watch::Sender<usize>,
     /// Queues the waiting requests, so that a sent response wakes only one.
     order: tokio::sync::Mutex<()>,
+    /// See [`Backend::request_turn`].
+    queue_place: Arc<tokio::sync::Mutex<()>>,
     /// The unsent responses that are long, and the signal of a new one.
     long_responses: AtomicUsize,
     long_response_began: Notify,
@@ -43,6 +45,7 @@ impl ConnectionMemory {
             bytes: Mutex::new((0, share)),
             unsent_bytes: watch::Sender::new(0),
             order: tokio::sync::Mutex::new(()),
+            queue_place: Arc::default(),
             long_responses: AtomicUsize::new(0),
             long_response_began: Notify::new(),
             sent_bytes: Arc::default(),
@@ -61,7 +64,7 @@ impl ConnectionMemory {
         Arc::new(RequestMemory {
             connection: self.clone(),
             bytes: AtomicUsize::new(0),
-            turn: backend.request_turn(),
+            turn: backend.request_turn(&self.queue_place),
         })
     }
 

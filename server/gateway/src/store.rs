@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicUsize;
 use batchkv_client::protocol::Partitioning;
 use batchkv_client::protocol::limits::{BUFFER_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_client::{Answers, Batch, Refusal};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 /// Most operations whose answers are awaited. Each may be a value of the greatest length.
 pub(crate) const UNANSWERED_MAX: usize = 1024;
@@ -41,7 +41,9 @@ pub trait Backend: Send + Sync {
     }
 
     /// The turn of a new request. Without one, long requests and responses never wait for memory.
-    fn request_turn(&self) -> Option<Arc<dyn RequestTurn>> {
+    /// All requests of a connection share `queue_place`. A request that must wait for its response's memory locks it.
+    fn request_turn(&self, queue_place: &Arc<Mutex<()>>) -> Option<Arc<dyn RequestTurn>> {
+        let _ = queue_place;
         None
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use batchkv_client::{Answers, Batch};
 use batchkv_gateway::{Backend, Gateway, Protocol, ReadMeter, RequestTurn, refuse};
 use batchkv_protocol::{Partitioning, Refusal};
+use tokio::sync::Mutex;
 
 use crate::dispatch::Store;
 use crate::executor::SendFuture;
@@ -75,10 +76,11 @@ impl Backend for ThisServer {
         self.1.is_member()
     }
 
-    fn request_turn(&self) -> Option<Arc<dyn RequestTurn>> {
+    fn request_turn(&self, queue_place: &Arc<Mutex<()>>) -> Option<Arc<dyn RequestTurn>> {
+        let turn = SharedTurn::new(Arc::clone(self.budget()), Arc::clone(queue_place));
         Some(Arc::new(GatewayTurn {
             store: Arc::clone(&self.0),
-            turn: Arc::new(SharedTurn::new(Arc::clone(self.budget()))),
+            turn: Arc::new(turn),
         }))
     }
 

@@ -6,15 +6,19 @@
 //! 3. Values of medium length have their own queue and more of the budget. So peers that stall in the longest values do not delay them.
 //!    New connections have a third queue and still more of the budget, so they wait for no long value.
 //! 4. While others wait, a peer that stalls in a long request or answer is closed after [`STALL_TIME_MAX`].
+//! 5. Only one call of a gRPC connection waits for an answer's turn, and the next one waits until that answer is sent.
+//!    Otherwise three clients that stop reading, with 200 calls each, would get all long turns.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 #[cfg(feature = "dispatch")]
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use batchkv_protocol::limits::{FRAME_BYTES_MAX, REQUEST_FRAME_BYTES};
 use tokio::sync::Semaphore;
+#[cfg(feature = "dispatch")]
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::sleep;
 
 pub(crate) use crate::executor::answer_limit::SHORT_BYTES_MAX;
@@ -140,15 +144,11 @@ impl Budget {
 
     async fn turn(self: &Arc<Self>, bytes: usize, kind: TurnKind) -> Turn {
         let queue = self.turns.get(kind);
-        let may_begin = || {
-            let fits = self.used_bytes() + bytes as u64 <= queue.bytes_max;
-            fits || queue.outstanding.load(Relaxed) == 0
-        };
         let mut _first = None;
-        if queue.waiting.load(Relaxed) > 0 || !may_begin() {
+        if self.must_wait(bytes, kind) {
             let _waiter = Waiter::new(queue);
             _first = Some(queue.order.acquire().await);
-            while !may_begin() {
+            while !self.may_begin(bytes, queue) {
                 sleep(ROOM_POLL_TIME).await;
             }
         }
@@ -159,6 +159,16 @@ impl Budget {
         };
         turn.resize(bytes);
         turn
+    }
+
+    fn must_wait(&self, bytes: usize, kind: TurnKind) -> bool {
+        let queue = self.turns.get(kind);
+        queue.waiting.load(Relaxed) > 0 || !self.may_begin(bytes, queue)
+    }
+
+    fn may_begin(&self, bytes: usize, queue: &TurnQueue) -> bool {
+        let fits = self.used_bytes() + bytes as u64 <= queue.bytes_max;
+        fits || queue.outstanding.load(Relaxed) == 0
     }
 
     /// Call it when a peer stalls. It is ready when that peer must be closed, to free its memory.
@@ -220,15 +230,21 @@ impl Drop for Waiter<'_> {
 pub struct SharedTurn {
     budget: Arc<Budget>,
     turn: Mutex<Option<Turn>>,
+    /// The connection's only place in the queues for answers.
+    queue_place: Arc<AsyncMutex<()>>,
+    /// A request that has waited for its answer's turn keeps the place until its response is sent.
+    taken_place: OnceLock<OwnedMutexGuard<()>>,
 }
 
 #[cfg(feature = "dispatch")]
 #[cfg_attr(not(feature = "gateway"), allow(dead_code))]
 impl SharedTurn {
-    pub(crate) fn new(budget: Arc<Budget>) -> Self {
+    pub(crate) fn new(budget: Arc<Budget>, queue_place: Arc<AsyncMutex<()>>) -> Self {
         Self {
             budget,
             turn: None.into(),
+            queue_place,
+            taken_place: OnceLock::new(),
         }
     }
 
@@ -255,6 +271,11 @@ impl SharedTurn {
 
     pub(crate) async fn wait_for_answer(&self, bytes: usize) {
         let has_turn = self.get().is_some();
+        // A request that has a turn needs no place, because the place's holder may wait for that turn's memory.
+        if !has_turn && self.budget.must_wait(bytes, TurnKind::of_value(bytes)) {
+            let place = Arc::clone(&self.queue_place).lock_owned().await;
+            self.taken_place.get_or_init(|| place);
+        }
         let turn = self.budget.answer_turn(bytes, has_turn).await;
         *self.get() = Some(turn);
     }
@@ -316,6 +337,26 @@ mod tests {
         assert!(timeout(MOMENT, later).await.is_err());
         turns.truncate(1);
         assert!(timeout(MOMENT, earlier).await.is_ok());
+    }
+
+    #[cfg(feature = "dispatch")]
+    #[tokio::test(start_paused = true)]
+    async fn the_waiting_calls_of_one_connection_get_one_turn_at_a_time() {
+        let (budget, turns) = busy_budget().await;
+        let queue_place = Arc::default();
+        let call = || SharedTurn::new(Arc::clone(&budget), Arc::clone(&queue_place));
+        let (first, second) = (call(), call());
+        let mut first_wait = Box::pin(first.wait_for_answer(MIB));
+        let mut second_wait = pin!(second.wait_for_answer(MIB));
+        assert!(timeout(MOMENT, &mut first_wait).await.is_err());
+        assert!(timeout(MOMENT, &mut second_wait).await.is_err());
+        drop(turns);
+        assert!(timeout(MOMENT, first_wait).await.is_ok());
+        assert!(timeout(MOMENT, &mut second_wait).await.is_err());
+        // A call that finds room needs no place.
+        assert!(timeout(MOMENT, call().wait_for_answer(MIB)).await.is_ok());
+        drop(first);
+        assert!(timeout(MOMENT, second_wait).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
