@@ -140,10 +140,11 @@ impl Gateway {
         }
         // The kernel closes a connection whose peer has read nothing for this long. The call fails only for a closed socket.
         let _ = SockRef::from(stream.socket()).set_tcp_user_timeout(Some(self.idle_timeout));
+        let turns = self.store.backend.request_turns();
         let connection = Arc::new(Connection {
             peer,
             gateway: self,
-            memory: ConnectionMemory::new(share),
+            memory: ConnectionMemory::new(share, turns),
             requests: AtomicU64::new(0),
         });
         let stream = MeteredStream::new(stream, meter, connection.memory.sent_bytes.clone());
@@ -278,7 +279,7 @@ impl Connection {
             let connection = connection.clone();
             async move {
                 let unsent_bytes_max = streams as usize * UNSENT_BYTES_PER_STREAM;
-                let memory = connection.begin_request(unsent_bytes_max).await;
+                let memory = connection.memory.begin_request(unsent_bytes_max).await;
                 // The box keeps a waiting call small.
                 Ok::<_, Infallible>(Box::pin(connection.respond_grpc(request, memory)).await)
             }
@@ -305,11 +306,6 @@ impl Connection {
         &*self.gateway.store.backend
     }
 
-    async fn begin_request(&self, unsent_bytes_max: usize) -> Arc<RequestMemory> {
-        let backend = self.backend();
-        self.memory.begin_request(unsent_bytes_max, backend).await
-    }
-
     fn body(&self, incoming: Incoming, is_grpc: bool, memory: &Arc<RequestMemory>) -> RequestBody {
         let store = self.gateway.store.clone();
         let time_max = self.gateway.idle_timeout;
@@ -325,7 +321,7 @@ impl Connection {
             Err(fault) => return Ok(http::fault_response(&fault, request.body()).map(Full::new)),
         };
         // hyper itself reads no request while a response is unsent.
-        let memory = self.begin_request(usize::MAX).await;
+        let memory = self.memory.begin_request(usize::MAX).await;
         let is_write = !request.method().is_safe();
         let request = request.map(|incoming| self.body(incoming, false, &memory));
         let response = http::respond(request, &self.gateway.store);

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use crate::fault::{Fault, FaultKind};
-use crate::store::{Backend, RequestTurn};
+use crate::store::{Backend, RequestTurn, RequestTurns};
 
 /// The memory of a response beside its data: tonic's buffer. Shorter responses are never withheld.
 const RESPONSE_BYTES: usize = 8 << 10;
@@ -27,11 +27,10 @@ pub type MemoryShare = Box<dyn FnMut(usize) -> bool + Send>;
 /// The bytes of a connection's requests and responses.
 pub(crate) struct ConnectionMemory {
     bytes: Mutex<(usize, MemoryShare)>,
+    turns: Option<RequestTurns>,
     unsent_bytes: watch::Sender<usize>,
     /// Queues the waiting requests, so that a sent response wakes only one.
     order: tokio::sync::Mutex<()>,
-    /// See [`Backend::request_turn`].
-    queue_place: Arc<tokio::sync::Mutex<()>>,
     /// The unsent responses that are long, and the signal of a new one.
     long_responses: AtomicUsize,
     long_response_began: Notify,
@@ -40,12 +39,12 @@ pub(crate) struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
-    pub(crate) fn new(share: MemoryShare) -> Arc<Self> {
+    pub(crate) fn new(share: MemoryShare, turns: Option<RequestTurns>) -> Arc<Self> {
         Arc::new(Self {
             bytes: Mutex::new((0, share)),
+            turns,
             unsent_bytes: watch::Sender::new(0),
             order: tokio::sync::Mutex::new(()),
-            queue_place: Arc::default(),
             long_responses: AtomicUsize::new(0),
             long_response_began: Notify::new(),
             sent_bytes: Arc::default(),
@@ -56,7 +55,6 @@ impl ConnectionMemory {
     pub(crate) async fn begin_request(
         self: &Arc<Self>,
         unsent_bytes_max: usize,
-        backend: &dyn Backend,
     ) -> Arc<RequestMemory> {
         let _first = self.order.lock().await;
         let mut unsent = self.unsent_bytes.subscribe();
@@ -64,7 +62,7 @@ impl ConnectionMemory {
         Arc::new(RequestMemory {
             connection: self.clone(),
             bytes: AtomicUsize::new(0),
-            turn: backend.request_turn(&self.queue_place),
+            turn: self.turns.as_ref().map(|new_turn| new_turn()),
         })
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicUsize;
 use batchkv_client::protocol::Partitioning;
 use batchkv_client::protocol::limits::{BUFFER_BYTES_MAX, VALUE_BYTES_MAX};
 use batchkv_client::{Answers, Batch, Refusal};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 
 /// Most operations whose answers are awaited. Each may be a value of the greatest length.
 pub(crate) const UNANSWERED_MAX: usize = 1024;
@@ -40,10 +40,8 @@ pub trait Backend: Send + Sync {
         false
     }
 
-    /// The turn of a new request. Without one, long requests and responses never wait for memory.
-    /// All requests of a connection share `queue_place`. A request that must wait for its response's memory locks it.
-    fn request_turn(&self, queue_place: &Arc<Mutex<()>>) -> Option<Arc<dyn RequestTurn>> {
-        let _ = queue_place;
+    /// Called for each new connection. Without turns, long requests and responses never wait for memory.
+    fn request_turns(&self) -> Option<RequestTurns> {
         None
     }
 
@@ -66,6 +64,9 @@ pub trait Backend: Send + Sync {
         None
     }
 }
+
+/// Makes the turn for each request of one connection.
+pub type RequestTurns = Box<dyn Fn() -> Arc<dyn RequestTurn> + Send + Sync>;
 
 /// The memory that the server reserves for one request and its response, until this is dropped.
 pub trait RequestTurn: Send + Sync {

@@ -40,7 +40,8 @@ use crate::executor::batch_answers::BatchAnswers;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::executor::member_api::MemberApi;
 use crate::executor::{SendFuture, clock};
-use crate::net::budget::turns::{SharedTurn, Turn};
+use crate::net::budget::shared_turn::SharedTurn;
+use crate::net::budget::turns::Turn;
 
 /// The most memory that a batch reserves for its values: those of a whole gRPC response.
 const TURN_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;

@@ -9,9 +9,9 @@
 //! |---|---|
 //! | socket, to send | 256 KiB, of which 16 KiB unsent |
 //! | socket, to receive | 16 to 192 KiB, by its use |
-//! | input | 32 KiB per connection; up to 128 KiB while at most 64 are open, and 256 KiB for Redis clients while memory is plentiful |
+//! | input | 32 KiB per connection; about 128 KiB while at most 64 are open, and 256 KiB for Redis clients while memory is plentiful |
 //! | window of 64 operations | about 12 KiB per thread |
-//! | answers | up to 512 KiB per thread, of which short values touch 288 |
+//! | answers | up to 512 KiB per thread; with short values only 288 KiB of them become resident |
 //!
 //! Long requests and answers wait for their `turns`. A connection is closed only if its other memory grows beyond the budget.
 //!
@@ -26,6 +26,8 @@
 //! | short ones of an HTTP or gRPC connection | a quarter of that budget; 256 KiB once it is nearly used up | this file |
 //! | values that a member awaits from leaders | 2,048, and fewer long ones | `server/src/dispatch/value_budget.rs` |
 
+#[cfg(feature = "dispatch")]
+pub(crate) mod shared_turn;
 pub(crate) mod turns;
 
 use std::sync::Arc;
@@ -35,7 +37,7 @@ use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
 use tokio::sync::Notify;
 
 #[cfg(feature = "dispatch")]
-pub use crate::net::budget::turns::SharedTurn;
+pub use crate::net::budget::shared_turn::SharedTurn;
 use crate::net::budget::turns::TurnQueues;
 use crate::net::socket_buffer::SocketBufferPool;
 
@@ -44,15 +46,15 @@ use crate::net::socket_buffer::SocketBufferPool;
 const STALLED_PEERS_MAX: [usize; 2] = [32, 128];
 /// Bytes of answers that are written at once while few peers are stalled. One frame per write costs a tenth of the throughput.
 const ANSWER_BYTES: usize = 2 * FRAME_BYTES;
-/// The same in a [long step](Budget::allows_long_steps): a socket's capacity.
-const LONG_ANSWER_BYTES: usize = 4 * FRAME_BYTES;
+/// The same in a [large step](Budget::allows_large_steps): a socket's capacity.
+const LARGE_STEP_ANSWER_BYTES: usize = 4 * FRAME_BYTES;
 /// A thread frees an empty buffer for answers above this capacity. The last frame of a write may double the buffer.
-pub(crate) const ANSWER_BUFFER_BYTES_MAX: usize = 2 * LONG_ANSWER_BYTES;
+pub(crate) const ANSWER_BUFFER_BYTES_MAX: usize = 2 * LARGE_STEP_ANSWER_BYTES;
 
-/// Long steps need at most this many open connections, and this many stalled peers. A thousand peers that stop reading thus cost
-/// about as much as with short steps.
-const LONG_STEP_CONNECTIONS_MAX: usize = 64;
-const LONG_STEP_STALLED_PEERS_MAX: usize = 4;
+/// With more open connections or more stalled peers than these, no step is large. So large steps add little to the memory of a
+/// thousand peers that stop reading.
+const LARGE_STEP_CONNECTIONS_MAX: usize = 64;
+const LARGE_STEP_STALLED_PEERS_MAX: usize = 4;
 
 /// The most memory that an empty input buffer keeps: while a quarter of the budget is in use, while half is, and beyond that.
 pub(crate) const KEPT_BYTES_MAX: [usize; 3] = [4 * FRAME_BYTES, 2 * REQUEST_FRAME_BYTES, 4 << 10];
@@ -146,7 +148,7 @@ impl Budget {
         self
     }
 
-    /// Keeps the steps of connections short if the engine has files. The thread's other connections wait during a step.
+    /// Keeps the steps of connections small if the engine has files. The thread's other connections wait during a step.
     pub(crate) fn beside_engine_files(mut self, has_engine_files: bool) -> Self {
         self.has_engine_files = has_engine_files;
         self
@@ -215,18 +217,18 @@ impl Budget {
 
     /// Whether a connection may read, execute and answer more before it yields. Each write wakes the client, so fewer writes save
     /// time on both sides.
-    pub(crate) fn allows_long_steps(&self) -> bool {
+    pub(crate) fn allows_large_steps(&self) -> bool {
         let has_few_stalled =
-            self.stalled_peers.load(Ordering::Relaxed) <= LONG_STEP_STALLED_PEERS_MAX;
+            self.stalled_peers.load(Ordering::Relaxed) <= LARGE_STEP_STALLED_PEERS_MAX;
         !self.has_engine_files
             && self.has_few_connections()
             && has_few_stalled
             && self.is_plentiful()
     }
 
-    /// Whether connections may keep the input buffers of long steps.
+    /// Whether connections may keep the input buffers of large steps.
     pub(crate) fn has_few_connections(&self) -> bool {
-        self.connections.load(Ordering::Relaxed) <= LONG_STEP_CONNECTIONS_MAX
+        self.connections.load(Ordering::Relaxed) <= LARGE_STEP_CONNECTIONS_MAX
     }
 
     /// Counts a connection as open.
@@ -276,7 +278,7 @@ impl Budget {
     pub(crate) fn answer_bytes(&self) -> usize {
         let [few, some] = STALLED_PEERS_MAX;
         match self.stalled_peers.load(Ordering::Relaxed) {
-            _ if self.allows_long_steps() => LONG_ANSWER_BYTES,
+            _ if self.allows_large_steps() => LARGE_STEP_ANSWER_BYTES,
             stalled if stalled <= few => ANSWER_BYTES,
             stalled if stalled <= some => FRAME_BYTES,
             _ => REQUEST_FRAME_BYTES,
@@ -384,30 +386,30 @@ mod tests {
     }
 
     #[test]
-    fn long_steps_need_few_connections_few_stalled_peers_plentiful_memory_and_an_engine_in_memory()
+    fn large_steps_need_few_connections_few_stalled_peers_plentiful_memory_and_an_engine_in_memory()
     {
         assert!(
             !Budget::new(1 << 30)
                 .beside_engine_files(true)
-                .allows_long_steps()
+                .allows_large_steps()
         );
         let budget = Arc::new(Budget::new(1 << 30));
-        let _connected: Vec<_> = (0..LONG_STEP_CONNECTIONS_MAX)
+        let _connected: Vec<_> = (0..LARGE_STEP_CONNECTIONS_MAX)
             .map(|_| budget.connected())
             .collect();
-        let _stalled: Vec<_> = (0..LONG_STEP_STALLED_PEERS_MAX)
+        let _stalled: Vec<_> = (0..LARGE_STEP_STALLED_PEERS_MAX)
             .map(|_| budget.stalled())
             .collect();
         let another = budget.connected();
-        assert!(!budget.allows_long_steps());
+        assert!(!budget.allows_large_steps());
         drop(another);
         let another = budget.stalled();
-        assert!(!budget.allows_long_steps());
+        assert!(!budget.allows_large_steps());
         drop(another);
         let mut charge = budget.charge();
         assert!(charge.set(64 << 20));
-        assert!(!budget.allows_long_steps());
+        assert!(!budget.allows_large_steps());
         drop(charge);
-        assert_eq!(budget.answer_bytes(), LONG_ANSWER_BYTES);
+        assert_eq!(budget.answer_bytes(), LARGE_STEP_ANSWER_BYTES);
     }
 }

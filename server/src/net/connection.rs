@@ -124,8 +124,8 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     /// Set if the client is sent partition maps.
     maps: Option<watch::Receiver<()>>,
     input: P::Input,
-    /// Whether `input` may have grown in [long steps](Budget::allows_long_steps).
-    has_long_step_input: bool,
+    /// Whether `input` may have grown in [large steps](Budget::allows_large_steps).
+    has_large_step_input: bool,
     /// Received bytes that follow those of `input`.
     ahead: ReadAhead,
     /// Answers that the socket did not take at once.
@@ -227,7 +227,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             client: None,
             maps: None,
             input: P::Input::default(),
-            has_long_step_input: false,
+            has_large_step_input: false,
             ahead: ReadAhead::default(),
             output: P::Output::default(),
             held: DelayedResponses::new(context.budget.clone()),

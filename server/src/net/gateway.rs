@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_gateway::{Backend, Gateway, Protocol, ReadMeter, RequestTurn, refuse};
+use batchkv_gateway::{Backend, Gateway, Protocol, ReadMeter, RequestTurn, RequestTurns, refuse};
 use batchkv_protocol::{Partitioning, Refusal};
-use tokio::sync::Mutex;
 
 use crate::dispatch::Store;
 use crate::executor::SendFuture;
 use crate::handle::Observer;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::budget::Budget;
-use crate::net::budget::turns::{SHORT_BYTES_MAX, SharedTurn};
+use crate::net::budget::shared_turn::{SharedTurn, WaitLocks};
+use crate::net::budget::turns::SHORT_BYTES_MAX;
 use crate::net::connection::ThreadContext;
 use crate::net::listeners::PortKind;
 use crate::net::socket_buffer::SocketBuffer;
@@ -76,11 +76,14 @@ impl Backend for ThisServer {
         self.1.is_member()
     }
 
-    fn request_turn(&self, queue_place: &Arc<Mutex<()>>) -> Option<Arc<dyn RequestTurn>> {
-        let turn = SharedTurn::new(Arc::clone(self.budget()), Arc::clone(queue_place));
-        Some(Arc::new(GatewayTurn {
-            store: Arc::clone(&self.0),
-            turn: Arc::new(turn),
+    fn request_turns(&self) -> Option<RequestTurns> {
+        let (store, budget) = (Arc::clone(&self.0), Arc::clone(self.budget()));
+        let locks = WaitLocks::default();
+        Some(Box::new(move || {
+            Arc::new(GatewayTurn {
+                store: Arc::clone(&store),
+                turn: Arc::new(SharedTurn::new(Arc::clone(&budget), locks.clone())),
+            })
         }))
     }
 

@@ -43,7 +43,7 @@ impl ConnectionThread {
                 // This loop is a task, because `block_on` polls its own future whenever any connection wakes.
                 let serving = tasks.spawn_local(serve_connections(context, inbox));
                 let ended = tasks.block_on(&runtime, serving);
-                // A panic of the loop counts as one.
+                // The result is the number of panics. If the loop itself has panicked, that is one.
                 ended.unwrap_or(1)
             })?;
         Ok(Self { accepted, handle })

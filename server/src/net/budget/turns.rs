@@ -6,19 +6,13 @@
 //! 3. Values of medium length have their own queue and more of the budget. So peers that stall in the longest values do not delay them.
 //!    New connections have a third queue and still more of the budget, so they wait for no long value.
 //! 4. While others wait, a peer that stalls in a long request or answer is closed after [`STALL_TIME_MAX`].
-//! 5. Only one call of a gRPC connection waits for an answer's turn, and the next one waits until that answer is sent.
-//!    Otherwise three clients that stop reading, with 200 calls each, would get all long turns.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-#[cfg(feature = "dispatch")]
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use batchkv_protocol::limits::{FRAME_BYTES_MAX, REQUEST_FRAME_BYTES};
 use tokio::sync::Semaphore;
-#[cfg(feature = "dispatch")]
-use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::sleep;
 
 pub(crate) use crate::executor::answer_limit::SHORT_BYTES_MAX;
@@ -44,7 +38,7 @@ pub(crate) struct TurnQueues {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum TurnKind {
+pub(super) enum TurnKind {
     NewConnection,
     Medium,
     Long,
@@ -100,7 +94,7 @@ impl TurnQueues {
 }
 
 impl TurnKind {
-    fn of_value(bytes: usize) -> Self {
+    pub(super) fn of_value(bytes: usize) -> Self {
         if bytes > MEDIUM_BYTES_MAX {
             Self::Long
         } else {
@@ -161,7 +155,7 @@ impl Budget {
         turn
     }
 
-    fn must_wait(&self, bytes: usize, kind: TurnKind) -> bool {
+    pub(super) fn must_wait(&self, bytes: usize, kind: TurnKind) -> bool {
         let queue = self.turns.get(kind);
         queue.waiting.load(Relaxed) > 0 || !self.may_begin(bytes, queue)
     }
@@ -224,63 +218,6 @@ impl Drop for Waiter<'_> {
     }
 }
 
-/// The turn of one request of HTTP or gRPC, which the gateway and the dispatcher both use.
-#[cfg(feature = "dispatch")]
-#[derive(Debug)]
-pub struct SharedTurn {
-    budget: Arc<Budget>,
-    turn: Mutex<Option<Turn>>,
-    /// The connection's only place in the queues for answers.
-    queue_place: Arc<AsyncMutex<()>>,
-    /// A request that has waited for its answer's turn keeps the place until its response is sent.
-    taken_place: OnceLock<OwnedMutexGuard<()>>,
-}
-
-#[cfg(feature = "dispatch")]
-#[cfg_attr(not(feature = "gateway"), allow(dead_code))]
-impl SharedTurn {
-    pub(crate) fn new(budget: Arc<Budget>, queue_place: Arc<AsyncMutex<()>>) -> Self {
-        Self {
-            budget,
-            turn: None.into(),
-            queue_place,
-            taken_place: OnceLock::new(),
-        }
-    }
-
-    pub(crate) fn get(&self) -> MutexGuard<'_, Option<Turn>> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) async fn wait_for_request(&self, bytes: usize) {
-        let turn = self.budget.request_turn(bytes).await;
-        *self.get() = Some(turn);
-    }
-
-    /// See [`Budget::answer_bytes_max`].
-    pub(crate) fn answer_bytes_max(&self) -> usize {
-        self.budget.answer_bytes_max(self.get().as_ref())
-    }
-
-    /// Enlarges the turn to `bytes`, so that the budget counts unexpectedly long values.
-    pub(crate) fn cover(&self, bytes: usize) {
-        if let Some(turn) = &mut *self.get() {
-            turn.resize(bytes.max(turn.bytes()));
-        }
-    }
-
-    pub(crate) async fn wait_for_answer(&self, bytes: usize) {
-        let has_turn = self.get().is_some();
-        // A request that has a turn needs no place, because the place's holder may wait for that turn's memory.
-        if !has_turn && self.budget.must_wait(bytes, TurnKind::of_value(bytes)) {
-            let place = Arc::clone(&self.queue_place).lock_owned().await;
-            self.taken_place.get_or_init(|| place);
-        }
-        let turn = self.budget.answer_turn(bytes, has_turn).await;
-        *self.get() = Some(turn);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
@@ -337,26 +274,6 @@ mod tests {
         assert!(timeout(MOMENT, later).await.is_err());
         turns.truncate(1);
         assert!(timeout(MOMENT, earlier).await.is_ok());
-    }
-
-    #[cfg(feature = "dispatch")]
-    #[tokio::test(start_paused = true)]
-    async fn the_waiting_calls_of_one_connection_get_one_turn_at_a_time() {
-        let (budget, turns) = busy_budget().await;
-        let queue_place = Arc::default();
-        let call = || SharedTurn::new(Arc::clone(&budget), Arc::clone(&queue_place));
-        let (first, second) = (call(), call());
-        let mut first_wait = Box::pin(first.wait_for_answer(MIB));
-        let mut second_wait = pin!(second.wait_for_answer(MIB));
-        assert!(timeout(MOMENT, &mut first_wait).await.is_err());
-        assert!(timeout(MOMENT, &mut second_wait).await.is_err());
-        drop(turns);
-        assert!(timeout(MOMENT, first_wait).await.is_ok());
-        assert!(timeout(MOMENT, &mut second_wait).await.is_err());
-        // A call that finds room needs no place.
-        assert!(timeout(MOMENT, call().wait_for_answer(MIB)).await.is_ok());
-        drop(first);
-        assert!(timeout(MOMENT, second_wait).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]

@@ -16,8 +16,8 @@ use crate::stats::CloseReason;
 
 /// Capacity for requests: one full frame and the next.
 const INPUT_BYTES: usize = 2 * REQUEST_FRAME_BYTES;
-/// In long steps, the input grows to this capacity while reads fill it. A load of puts then needs fewer writes of answers.
-const LONG_INPUT_BYTES: usize = 8 * REQUEST_FRAME_BYTES;
+/// In large steps, the input grows to this capacity while reads fill it. A load of puts then needs fewer writes of answers.
+const LARGE_STEP_INPUT_BYTES: usize = 8 * REQUEST_FRAME_BYTES;
 /// The capacity to which the input of a pipeline grows while reads fill it.
 const PIPELINE_BYTES: usize = 256 << 10;
 /// A connection that is quiet for this long frees its buffers.
@@ -60,7 +60,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
             None => self.quiet_since + QUIET_TIME,
         };
         let completed = self.session.completed();
-        let input_bytes = self.input_bytes();
+        let input_bytes = self.choose_input_bytes();
         // `late` waits without a stall limit, so it must not run during a long transaction.
         let has_deadline = self.frame_since.is_some() || !is_long;
         let stalled = stall_limit(&self.context.budget, is_long);
@@ -83,13 +83,13 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     }
 
     /// The capacity to which the input may grow, unless a single request needs more.
-    fn input_bytes(&mut self) -> usize {
+    fn choose_input_bytes(&mut self) -> usize {
         let budget = &self.context.budget;
         if P::IS_PIPELINED && budget.is_plentiful() {
             PIPELINE_BYTES
-        } else if budget.allows_long_steps() {
-            self.has_long_step_input = true;
-            LONG_INPUT_BYTES
+        } else if budget.allows_large_steps() {
+            self.has_large_step_input = true;
+            LARGE_STEP_INPUT_BYTES
         } else {
             INPUT_BYTES
         }

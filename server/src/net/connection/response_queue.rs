@@ -17,7 +17,7 @@ const DELAYED_BYTES_MAX: u64 = 16 << 20;
 const SMALL_BYTES: usize = 4 << 10;
 /// Upper bounds on the spare buffers for delayed answers that a thread keeps.
 const BUFFERS_KEPT_MAX: usize = 128;
-const KEPT_BYTES_MAX: usize = 32 << 20;
+const SPARE_BYTES_MAX: usize = 32 << 20;
 
 /// A connection's delayed answers.
 #[derive(Debug)]
@@ -60,8 +60,8 @@ impl<B: OutputBuffer> DelayedResponses<B> {
 
     /// Whether the bounds allow to delay another frame.
     pub(crate) fn has_room(&self) -> bool {
-        let more = FRAME_BYTES as u64;
-        self.bytes + more <= DELAYED_BYTES_MAX && self.budget.may_add_pending(more)
+        let fits = self.bytes + ANSWER_BUFFER_BYTES_MAX as u64 <= DELAYED_BYTES_MAX;
+        fits && self.budget.may_add_pending(FRAME_BYTES as u64)
     }
 
     /// Appends `answers` to the delayed ones. Returns the buffer for the next answers.
@@ -115,7 +115,8 @@ impl<B> Drop for DelayedResponses<B> {
 /// Keeps an empty buffer for reuse.
 pub(crate) fn keep<B: OutputBuffer>(buffer: B, buffers: &mut SpareBuffers<B>) {
     let kept_bytes: usize = buffers.iter().map(B::capacity).sum();
-    let fits = buffers.len() < BUFFERS_KEPT_MAX && kept_bytes + buffer.capacity() <= KEPT_BYTES_MAX;
+    let fits =
+        buffers.len() < BUFFERS_KEPT_MAX && kept_bytes + buffer.capacity() <= SPARE_BYTES_MAX;
     if fits && buffer.capacity() <= ANSWER_BUFFER_BYTES_MAX {
         buffers.push(buffer);
     }

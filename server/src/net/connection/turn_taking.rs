@@ -79,10 +79,11 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         }
         let is_oversized = self.input.capacity() > KEPT_BYTES_MAX[1].max(2 * self.input.len());
         let is_memory_short = kept_bytes < KEPT_BYTES_MAX[0];
-        let is_from_long_steps =
-            self.has_long_step_input && !self.context.budget.has_few_connections();
-        if is_oversized && (is_memory_short || is_from_long_steps) && self.turns.request.is_none() {
-            self.has_long_step_input = false;
+        let is_from_large_steps =
+            self.has_large_step_input && !self.context.budget.has_few_connections();
+        if is_oversized && (is_memory_short || is_from_large_steps) && self.turns.request.is_none()
+        {
+            self.has_large_step_input = false;
             self.input.shrink();
         }
         let has_changed = charged != (self.turns.bytes(), self.input.capacity());
