@@ -1,7 +1,7 @@
 //! A cache of the records that are written or read most: a get that finds its record here searches neither tables nor files.
 //!
-//! It is a store of the engine `partitioned`, so its hits take no lock, and their cache misses overlap. It evicts by the scores that
-//! `--when-full` uses. But its pages of keys span partitions, because it may have only a few records of each.
+//! The cache is a store of the engine `partitioned`, so hits take no lock, and their lookups overlap. Evictions use the same scores as
+//! `--when-full`. But an eviction compares keys of several partitions, because the cache may have only a few records of each.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -19,12 +19,13 @@ use crate::use_scores::UseScores;
 pub(super) const RECORD_CACHE_BYTES_MAX: u64 = 32 << 30;
 /// A record may take one part in this many of the cache. A longer one would evict too many others.
 const RECORD_SHARE: u64 = 16;
-/// The scores take one part in this many of the cache. [`has_room`] keeps more than that free.
+/// The scores take one part in this many of the cache.
 const SCORES_SHARE: u64 = 32;
-/// An eviction compares at least this many keys, and evicts one part in the second number.
+/// An eviction compares at least this many keys.
 const PAGE_KEYS: usize = 128;
+/// An eviction removes one in this many of the compared keys.
 const VICTIMS_SHARE: usize = 4;
-/// It ends early when it has freed one part in this many of the cache. A cache of a few long values thus stays full.
+/// An eviction ends early when it has freed one part in this many of the cache. A cache of a few long values thus stays full.
 const FREED_SHARE: u64 = 64;
 
 /// Callers lock a key's stripe before they insert or remove its record here. Evictions need no such lock.
@@ -34,18 +35,20 @@ pub(super) struct RecordCache {
     /// Set once the cache is half full. Until then, the scores would only cost time and memory.
     scores: OnceLock<UseScores>,
     /// The number of samples so far, which chooses the next one.
-    turns: AtomicU64,
+    samples: AtomicU64,
 }
 
 impl RecordCache {
-    /// `bytes` is at most [`RECORD_CACHE_BYTES_MAX`]. The cache exceeds them only if its empty tables would take more than half of them.
+    /// `bytes` is at most [`RECORD_CACHE_BYTES_MAX`]. The cache gets more if its empty tables would take over half of them.
+    /// Threads that insert at the same time may exceed the bound by one record each.
     pub(super) fn within(bytes: u64, partitions: u32) -> Self {
         let records = Partitioned::for_cache(partitions, bytes as usize);
+        let bytes = bytes.min(records.capacity_bytes());
         Self {
             bytes_max: bytes.max(2 * records.memory_bytes()),
             records,
             scores: OnceLock::new(),
-            turns: AtomicU64::new(0),
+            samples: AtomicU64::new(0),
         }
     }
 
@@ -98,7 +101,12 @@ impl RecordCache {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.records.memory_bytes()
+        let score_bytes = self.scores.get().map_or(0, |_| self.score_bytes());
+        self.records.memory_bytes() + score_bytes
+    }
+
+    fn score_bytes(&self) -> u64 {
+        self.bytes_max / SCORES_SHARE
     }
 
     /// Evicts until a record of `bytes` fits.
@@ -108,11 +116,11 @@ impl RecordCache {
         }
         let scores = self
             .scores
-            .get_or_init(|| UseScores::within((self.bytes_max / SCORES_SHARE) as usize));
+            .get_or_init(|| UseScores::within(self.score_bytes() as usize));
         // `has_room` lets the versions that reads have assigned exceed its limit. Here they count.
         while !has_room(
             &self.records,
-            self.bytes_max,
+            self.bytes_max - self.score_bytes(),
             bytes + self.records.read_version_bytes(),
         ) {
             if !self.evict_page(scores) {
@@ -128,10 +136,10 @@ impl RecordCache {
         let mut page = Vec::new();
         let mut sampled_share = 0.0;
         while page.len() < PAGE_KEYS && sampled_share < 1.0 {
-            let turn = self.turns.fetch_add(1, Relaxed);
+            let number = self.samples.fetch_add(1, Relaxed);
             sampled_share += self
                 .records
-                .sample_in_turn(turn, &mut |partition, key, meta| {
+                .numbered_sample(number, &mut |partition, key, meta| {
                     page.push((scores.score(key.into()), keys.count(), partition));
                     keys.push(key, meta);
                 });
@@ -251,7 +259,7 @@ mod tests {
             );
         }
         assert!(cache.bytes() <= 16 << 20);
-        let samples = cache.turns.load(Relaxed);
+        let samples = cache.samples.load(Relaxed);
         assert!((1..2 * u64::from(RECORDS)).contains(&samples), "{samples}");
     }
 

@@ -16,13 +16,18 @@ use crate::engine::{Delegate, WindowOperation};
 const SAMPLE_BUCKETS: u64 = 16;
 
 impl Partitioned {
-    /// A store for about `bytes`, whose owner evicts. It reserves little address space, since the process may have a limit on that.
+    /// A store for about `bytes`, whose owner evicts. Its address space depends on `bytes`, since the process may have a limit on that.
     pub(crate) fn for_cache(partitions: u32, bytes: usize) -> Self {
         Self::with_slab(partitions, Slab::with_address_space(2 * bytes, None))
     }
 
-    /// Answers the gets of the records that it has, and passes those of expired ones to `delegate`. `execute` gets all other
-    /// operations, and returns whether the answer fits. Returns the number of applied operations.
+    /// The most bytes that the store can surely take. They are less than it was made for if the system had too little address space.
+    pub(crate) fn capacity_bytes(&self) -> u64 {
+        self.slab.address_bytes() as u64 / 2
+    }
+
+    /// Answers each get whose record is cached, and passes it to `delegate` if the record has expired. Calls `execute` for every other
+    /// operation; its result says whether the answer fits. Returns the number of applied operations.
     pub(crate) fn apply_cached<A: AnswerSink>(
         &self,
         operations: &[WindowOperation<'_>],
@@ -60,22 +65,27 @@ impl Partitioned {
         record: Record<'_>,
     ) -> bool {
         let lookup = &mut self.lookup(partition, Key::new(key, &self.secrets));
+        let written = self.write_if_long(&lookup.key, record);
         let guard = lookup.lock(&self.slab);
         let was_cached = matches!(lookup.finding, Finding::Present(_));
-        if self.store(lookup, guard, record, None).is_err() {
+        if self.store(lookup, guard, record, written).is_err() {
             self.remove(lookup);
         }
         was_cached
     }
 
-    /// Passes the keys of a few buckets to `sink`, each after its partition. With rising `turn`, the tables take turns, and the samples
-    /// circle through each. Returns the sample's share of all buckets.
-    pub(crate) fn sample_in_turn(&self, turn: u64, sink: &mut dyn FnMut(u32, &[u8], Meta)) -> f64 {
+    /// Calls `sink` with the partition and key of each record in a few buckets. Successive numbers choose successive tables, and
+    /// then the next buckets of each table. Returns the sample's share of all buckets.
+    pub(crate) fn numbered_sample(
+        &self,
+        number: u64,
+        sink: &mut dyn FnMut(u32, &[u8], Meta),
+    ) -> f64 {
         let tables = self.tables.len() as u64;
-        let table = &self.tables[(turn % tables) as usize];
+        let table = &self.tables[(number % tables) as usize];
         let partition = (table.number() >> self.table_bits) as u32;
         let buckets = table.buckets();
-        let first = turn / tables % buckets.div_ceil(SAMPLE_BUCKETS) * SAMPLE_BUCKETS;
+        let first = number / tables % buckets.div_ceil(SAMPLE_BUCKETS) * SAMPLE_BUCKETS;
         let end = buckets.min(first + SAMPLE_BUCKETS);
         self.sample_buckets(table, first..end, &mut |key, meta| {
             sink(partition, key, meta)

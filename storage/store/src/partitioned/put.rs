@@ -52,16 +52,20 @@ impl Partitioned {
     ) -> Result<(), OutOfMemory> {
         let lookup = &mut self.lookup(partition, key);
         let record = Record::plain(value);
-        let is_long = key.block_bytes(value.len()) >= LONG_BLOCK_BYTES_MIN;
-        // Without memory for a new block, the value may still fit into the old one.
-        let written = if is_long {
-            self.write_block(&key, record, Limit::Enforced)
-                .unwrap_or(None)
-        } else {
-            None
-        };
+        let written = self.write_if_long(&key, record);
         let guard = lookup.lock(&self.slab);
         self.store(lookup, guard, record, written)
+    }
+
+    /// Writes a long record into a new block. Call it before locking the record's bucket.
+    #[inline(always)]
+    pub(super) fn write_if_long(&self, key: &Key<'_>, record: Record<'_>) -> Option<Block> {
+        if key.block_bytes(record.value.len()) < LONG_BLOCK_BYTES_MIN {
+            return None;
+        }
+        // Without memory for a new block, the value may still fit into the old one.
+        self.write_block(key, record, Limit::Enforced)
+            .unwrap_or(None)
     }
 
     /// See [`Engine::modify`](crate::Engine::modify). Returns the deadline that it has written, or 0.

@@ -187,6 +187,10 @@ impl Slab {
         }
     }
 
+    pub(super) fn address_bytes(&self) -> usize {
+        self.words.len() / UNIT_WORDS * UNIT_BYTES
+    }
+
     /// The bytes of spans and tables, which the limit applies to.
     pub(super) fn limited_bytes(&self) -> u64 {
         self.bytes.memory.load(Relaxed) as u64
