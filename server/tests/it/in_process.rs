@@ -110,7 +110,7 @@ struct Pausing {
     engine: Dashmap,
     barrier: Arc<Barrier>,
     operations: AtomicUsize,
-    /// The number of operations between that key and the key "quiet".
+    /// The number of operations between the keys "pause" and "quiet".
     before_quiet: Arc<AtomicUsize>,
 }
 

@@ -245,6 +245,8 @@ fn the_committer_is_woken_when_an_answer_waits_for_unwritten_records() {
         .set(std::thread::current())
         .unwrap();
     let (_, mark) = shared.converse(put("a", "1"));
+    // This uses up any earlier wake-up.
+    std::thread::park_timeout(Duration::ZERO);
     assert_eq!(shared.log.pass(mark), ReleaseDecision::Later);
     let timeout = Duration::from_secs(60);
     let parked = Instant::now();
