@@ -169,8 +169,10 @@ fn longest_wait_secs(summary: &Summary) -> f64 {
 /// The mean number of operations that wait to be sent or answered. Those that still fill a buffer do not count: they have the mix
 /// that was sampled. Latencies only tell the proportion, since operations that a stall holds up until the end have none.
 fn answered_apart(summary: &Summary) -> u64 {
+    let counts = &summary.counts;
+    let has_second_requests = counts.fills + counts.compare_and_sets + counts.conflicts > 0;
     let parts = summary.latency_parts_us.as_ref();
-    let parts = parts.filter(|_| summary.cluster.is_some() || summary.counts.fills > 0);
+    let parts = parts.filter(|_| summary.cluster.is_some() || has_second_requests);
     parts.map_or(0, |parts| {
         let waited = parts.queue.mean + parts.service.mean;
         (summary.in_progress_mean * waited / (parts.fill.mean + waited)) as u64
@@ -381,4 +383,39 @@ fn workload(config: &Config) -> anyhow::Result<BTreeMap<String, String>> {
 fn named(pairs: Vec<(&'static str, String)>) -> BTreeMap<String, String> {
     let owned = |(name, value): (&str, String)| (name.to_owned(), value);
     pairs.into_iter().map(owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use batchkv_report::files::summary::LatencyParts;
+    use batchkv_report::measurement::latency::LatencyMicros;
+
+    use super::*;
+
+    #[test]
+    fn compare_and_sets_are_answered_apart_from_the_reads_of_their_batch() {
+        let micros = |mean| LatencyMicros {
+            mean,
+            p50: mean,
+            p90: mean,
+            p95: mean,
+            p99: mean,
+            p999: mean,
+            max: mean,
+        };
+        let mut summary = Summary {
+            latency_parts_us: Some(LatencyParts {
+                fill: micros(100.0),
+                queue: micros(100.0),
+                service: micros(200.0),
+                server: None,
+                network: None,
+            }),
+            in_progress_mean: 4000.0,
+            ..Summary::default()
+        };
+        assert_eq!(answered_apart(&summary), 0);
+        summary.counts.compare_and_sets = 1;
+        assert_eq!(answered_apart(&summary), 3000);
+    }
 }
