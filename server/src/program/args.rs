@@ -59,7 +59,7 @@ pub(crate) struct Args {
     /// The storage engine
     #[arg(long, value_enum, default_value_t = EngineName::Partitioned, help_heading = help::STORAGE)]
     pub(crate) engine: EngineName,
-    /// Memory for --engine lsm: cached blocks of its files, and records that are not in them yet [default: a quarter
+    /// Memory for --engine lsm: cached records and blocks of its files, and unflushed writes; at least 64MiB [default: a quarter
     /// of the machine's memory, or of the container's]
     #[arg(long, value_name = "BYTES", allow_negative_numbers = true, value_parser = value_parsers::bytes(CACHE_BYTES_MIN, u64::MAX), help_heading = help::STORAGE)]
     pub(crate) cache_bytes: Option<u64>,
