@@ -139,11 +139,12 @@ impl Engine for Pausing {
     }
 }
 
+/// The busy connection sends puts. Their short answers never fill its socket, so no wait for room lets others run.
 #[test]
-fn a_quiet_connection_waits_only_for_a_few_writes_of_a_busy_one() {
-    const GETS: usize = 20_000;
-    /// A write has the answers of about 260 gets.
-    const VALUE_BYTES: usize = 1000;
+fn a_quiet_connection_waits_only_for_a_few_reads_of_a_busy_one() {
+    const PUTS: usize = 5000;
+    /// A read has up to 130 puts.
+    const VALUE: &[u8] = &[1; 1000];
     let barrier = Arc::new(Barrier::new(2));
     let before_quiet = Arc::new(AtomicUsize::new(usize::MAX));
     let engine = Pausing {
@@ -156,13 +157,14 @@ fn a_quiet_connection_waits_only_for_a_few_writes_of_a_busy_one() {
     with_engine(engine, listener, BUFFER_BYTES_MAX, |address| {
         let mut busy = Peer::greeted(address);
         let mut quiet = Peer::greeted(address);
-        busy.put(b"k", &[1; VALUE_BYTES]);
-        let gets = busy.request(GETS, |at, place| {
-            place.get(if at == 0 { b"pause" } else { b"k" })
+        let puts = busy.request(PUTS, |at, place| {
+            place.put(if at == 0 { b"pause" } else { b"k" }, VALUE)
         });
-        busy.send(&gets);
         std::thread::scope(|scope| {
-            scope.spawn(|| busy.answers(GETS));
+            scope.spawn(|| {
+                busy.send(&puts);
+                busy.answers(PUTS)
+            });
             barrier.wait();
             let get = quiet.request(1, |_, place| place.get(b"quiet"));
             quiet.send(&get);
@@ -171,7 +173,7 @@ fn a_quiet_connection_waits_only_for_a_few_writes_of_a_busy_one() {
         });
     });
     let operations = before_quiet.load(Relaxed);
-    assert!(operations < 1500, "{operations} operations came first");
+    assert!(operations < 700, "{operations} operations came first");
 }
 
 #[test]
