@@ -187,6 +187,7 @@ impl Slab {
         }
     }
 
+    #[cfg(feature = "lsm")]
     pub(super) fn address_bytes(&self) -> usize {
         self.words.len() / UNIT_WORDS * UNIT_BYTES
     }
