@@ -169,14 +169,24 @@ fn longest_wait_secs(summary: &Summary) -> f64 {
 /// The mean number of operations that wait to be sent or answered. Those that still fill a buffer do not count: they have the mix
 /// that was sampled. Latencies only tell the proportion, since operations that a stall holds up until the end have none.
 fn answered_apart(summary: &Summary) -> u64 {
-    let counts = &summary.counts;
-    let has_second_requests = counts.fills + counts.compare_and_sets + counts.conflicts > 0;
-    let parts = summary.latency_parts_us.as_ref();
-    let parts = parts.filter(|_| summary.cluster.is_some() || has_second_requests);
-    parts.map_or(0, |parts| {
+    summary.latency_parts_us.as_ref().map_or(0, |parts| {
         let waited = parts.queue.mean + parts.service.mean;
-        (summary.in_progress_mean * waited / (parts.fill.mean + waited)) as u64
+        let waiting = summary.in_progress_mean * waited / (parts.fill.mean + waited);
+        (waiting * share_answered_apart(summary)) as u64
     })
+}
+
+/// The share of the waiting operations that may be answered later than the others of their batch.
+fn share_answered_apart(summary: &Summary) -> f64 {
+    /// A compare-and-set takes two round trips, and their durations vary.
+    const COMPARE_AND_SET_WEIGHT: f64 = 4.0;
+    let counts = &summary.counts;
+    if summary.cluster.is_some() || counts.fills > 0 {
+        return 1.0;
+    }
+    let attempts = counts.compare_and_sets + counts.conflicts;
+    let share = attempts as f64 / counts.ops().max(1) as f64;
+    (COMPARE_AND_SET_WEIGHT * share).min(1.0)
 }
 
 /// The facts of this client for the verdict.
@@ -393,7 +403,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn compare_and_sets_are_answered_apart_from_the_reads_of_their_batch() {
+    fn the_tolerance_of_the_mix_grows_with_the_share_of_compare_and_sets() {
         let micros = |mean| LatencyMicros {
             mean,
             p50: mean,
@@ -414,8 +424,12 @@ mod tests {
             in_progress_mean: 4000.0,
             ..Summary::default()
         };
+        summary.counts.reads = 62;
         assert_eq!(answered_apart(&summary), 0);
         summary.counts.compare_and_sets = 1;
+        summary.counts.conflicts = 1;
+        assert_eq!(answered_apart(&summary), 375);
+        summary.counts.conflicts = 61;
         assert_eq!(answered_apart(&summary), 3000);
     }
 }

@@ -22,7 +22,7 @@ pub struct Facts {
     pub counts: Counts,
     pub mix: Mix,
     /// The mean number of operations that wait to be sent or answered, where reads and writes are answered separately, as in a
-    /// cluster or with compare-and-sets; else 0.
+    /// cluster. With compare-and-sets it is a part of that number; else 0.
     pub answered_apart: u64,
     /// The ranks that the client's streams draw.
     pub skew: SkewSample,
