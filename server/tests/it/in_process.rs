@@ -139,11 +139,10 @@ impl Engine for Pausing {
     }
 }
 
-/// The busy connection sends puts. Their short answers never fill its socket, so no wait for room lets others run.
-#[test]
-fn a_quiet_connection_waits_only_for_a_few_reads_of_a_busy_one() {
-    const PUTS: usize = 5000;
-    /// A read has up to 130 puts.
+/// Returns how many operations of a busy connection the server executes before the get of a quiet one.
+/// The busy connection sends 5,000 gets or puts, with values of 1,000 bytes.
+fn operations_before_a_quiet_get(is_put: bool) -> usize {
+    const OPERATIONS: usize = 5000;
     const VALUE: &[u8] = &[1; 1000];
     let barrier = Arc::new(Barrier::new(2));
     let before_quiet = Arc::new(AtomicUsize::new(usize::MAX));
@@ -157,13 +156,19 @@ fn a_quiet_connection_waits_only_for_a_few_reads_of_a_busy_one() {
     with_engine(engine, listener, BUFFER_BYTES_MAX, |address| {
         let mut busy = Peer::greeted(address);
         let mut quiet = Peer::greeted(address);
-        let puts = busy.request(PUTS, |at, place| {
-            place.put(if at == 0 { b"pause" } else { b"k" }, VALUE)
+        busy.put(b"k", VALUE);
+        let request = busy.request(OPERATIONS, |at, place| {
+            let key: &[u8] = if at == 0 { b"pause" } else { b"k" };
+            if is_put {
+                place.put(key, VALUE)
+            } else {
+                place.get(key)
+            }
         });
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                busy.send(&puts);
-                busy.answers(PUTS)
+                busy.send(&request);
+                busy.answers(OPERATIONS)
             });
             barrier.wait();
             let get = quiet.request(1, |_, place| place.get(b"quiet"));
@@ -172,8 +177,21 @@ fn a_quiet_connection_waits_only_for_a_few_reads_of_a_busy_one() {
             quiet.answers(1);
         });
     });
-    let operations = before_quiet.load(Relaxed);
+    before_quiet.load(Relaxed)
+}
+
+/// The server receives about 130 puts at once. Their short answers never fill the socket, so the busy connection must yield by itself.
+#[test]
+fn a_busy_connection_of_puts_does_not_starve_a_quiet_one() {
+    let operations = operations_before_a_quiet_get(true);
     assert!(operations < 700, "{operations} operations came first");
+}
+
+/// The server sends the answers of about 260 gets at once.
+#[test]
+fn a_busy_connection_of_gets_does_not_starve_a_quiet_one() {
+    let operations = operations_before_a_quiet_get(false);
+    assert!(operations < 1500, "{operations} operations came first");
 }
 
 #[test]
