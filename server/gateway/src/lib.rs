@@ -24,4 +24,4 @@ mod store;
 pub use connections::{Gateway, Protocol, refuse};
 pub use memory::{MemoryShare, SHORT_BYTES_MAX};
 pub use metered_stream::ReadMeter;
-pub use store::{Backend, RequestTurn, RequestTurns, SendFuture};
+pub use store::{Backend, RequestTurn, RequestTurnFactory, SendFuture};

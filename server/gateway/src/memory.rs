@@ -10,7 +10,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use crate::fault::{Fault, FaultKind};
-use crate::store::{Backend, RequestTurn, RequestTurns};
+use crate::store::{Backend, RequestTurn, RequestTurnFactory};
 
 /// The memory of a response beside its data: tonic's buffer. Shorter responses are never withheld.
 const RESPONSE_BYTES: usize = 8 << 10;
@@ -27,7 +27,7 @@ pub type MemoryShare = Box<dyn FnMut(usize) -> bool + Send>;
 /// The bytes of a connection's requests and responses.
 pub(crate) struct ConnectionMemory {
     bytes: Mutex<(usize, MemoryShare)>,
-    turns: Option<RequestTurns>,
+    turns: Option<RequestTurnFactory>,
     unsent_bytes: watch::Sender<usize>,
     /// Queues the waiting requests, so that a sent response wakes only one.
     order: tokio::sync::Mutex<()>,
@@ -39,7 +39,7 @@ pub(crate) struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
-    pub(crate) fn new(share: MemoryShare, turns: Option<RequestTurns>) -> Arc<Self> {
+    pub(crate) fn new(share: MemoryShare, turns: Option<RequestTurnFactory>) -> Arc<Self> {
         Arc::new(Self {
             bytes: Mutex::new((0, share)),
             turns,

@@ -41,7 +41,7 @@ pub trait Backend: Send + Sync {
     }
 
     /// Called for each new connection. Without turns, long requests and responses never wait for memory.
-    fn request_turns(&self) -> Option<RequestTurns> {
+    fn request_turns(&self) -> Option<RequestTurnFactory> {
         None
     }
 
@@ -66,7 +66,7 @@ pub trait Backend: Send + Sync {
 }
 
 /// Makes the turn for each request of one connection.
-pub type RequestTurns = Box<dyn Fn() -> Arc<dyn RequestTurn> + Send + Sync>;
+pub type RequestTurnFactory = Box<dyn Fn() -> Arc<dyn RequestTurn> + Send + Sync>;
 
 /// The memory that the server reserves for one request and its response, until this is dropped.
 pub trait RequestTurn: Send + Sync {

@@ -46,13 +46,12 @@ use crate::net::socket_buffer::SocketBufferPool;
 const STALLED_PEERS_MAX: [usize; 2] = [32, 128];
 /// Bytes of answers that are written at once while few peers are stalled. One frame per write costs a tenth of the throughput.
 const ANSWER_BYTES: usize = 2 * FRAME_BYTES;
-/// The same in a [large step](Budget::allows_large_steps): a socket's capacity.
+/// Bytes of answers that a [large step](Budget::allows_large_steps) writes at once: a socket's capacity.
 const LARGE_STEP_ANSWER_BYTES: usize = 4 * FRAME_BYTES;
 /// A thread frees an empty buffer for answers above this capacity. The last frame of a write may double the buffer.
 pub(crate) const ANSWER_BUFFER_BYTES_MAX: usize = 2 * LARGE_STEP_ANSWER_BYTES;
 
-/// With more open connections or more stalled peers than these, no step is large. So large steps add little to the memory of a
-/// thousand peers that stop reading.
+/// The most open connections and stalled peers that allow large steps. These bounds keep the memory of a thousand stalled peers low.
 const LARGE_STEP_CONNECTIONS_MAX: usize = 64;
 const LARGE_STEP_STALLED_PEERS_MAX: usize = 4;
 

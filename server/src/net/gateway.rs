@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_gateway::{Backend, Gateway, Protocol, ReadMeter, RequestTurn, RequestTurns, refuse};
+use batchkv_gateway::{
+    Backend, Gateway, Protocol, ReadMeter, RequestTurn, RequestTurnFactory, refuse,
+};
 use batchkv_protocol::{Partitioning, Refusal};
 
 use crate::dispatch::Store;
@@ -76,8 +78,9 @@ impl Backend for ThisServer {
         self.1.is_member()
     }
 
-    fn request_turns(&self) -> Option<RequestTurns> {
-        let (store, budget) = (Arc::clone(&self.0), Arc::clone(self.budget()));
+    fn request_turns(&self) -> Option<RequestTurnFactory> {
+        let store = Arc::clone(&self.0);
+        let budget = Arc::clone(self.budget());
         let locks = WaitLocks::default();
         Some(Box::new(move || {
             Arc::new(GatewayTurn {

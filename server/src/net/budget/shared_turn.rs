@@ -8,8 +8,9 @@ use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use crate::net::budget::Budget;
 use crate::net::budget::turns::{Turn, TurnKind};
 
-/// A connection's lock for each queue of answers. A request that finds no room for its answer holds one until its response is sent.
-/// Without them, the 200 waiting calls of a gRPC client that does not read would get all memory that becomes free.
+/// A connection's lock for each queue of answers. A request that must wait for memory holds its queue's lock until its response is
+/// sent, even if it later waits in the other queue.
+/// Without these locks, the 200 waiting calls of a gRPC client that does not read would get all memory that becomes free.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct WaitLocks {
     medium: Arc<AsyncMutex<()>>,
@@ -103,7 +104,7 @@ mod tests {
         drop(all_long_memory);
         assert!(ends(first_wait).await);
         assert!(!ends(&mut second_wait).await);
-        // A call that finds room takes no lock.
+        // A call that finds free memory takes no lock.
         assert!(ends(call().wait_for_answer(MIB)).await);
         drop(first);
         assert!(ends(second_wait).await);

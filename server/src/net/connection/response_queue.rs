@@ -58,7 +58,8 @@ impl<B: OutputBuffer> DelayedResponses<B> {
         self.queue.is_empty()
     }
 
-    /// Whether the bounds allow to delay another frame.
+    /// Whether the connection's bound allows another buffer of answers, and the server's bound another frame.
+    /// The last buffer may exceed the server's bound, which can be smaller than one buffer.
     pub(crate) fn has_room(&self) -> bool {
         let fits = self.bytes + ANSWER_BUFFER_BYTES_MAX as u64 <= DELAYED_BYTES_MAX;
         fits && self.budget.may_add_pending(FRAME_BYTES as u64)

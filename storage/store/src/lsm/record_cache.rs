@@ -39,7 +39,7 @@ pub(super) struct RecordCache {
 }
 
 impl RecordCache {
-    /// `bytes` is at most [`RECORD_CACHE_BYTES_MAX`]. The cache gets more if its empty tables would take over half of them.
+    /// `bytes` is at most [`RECORD_CACHE_BYTES_MAX`]. The bound is at least twice the size of the empty tables.
     /// Threads that insert at the same time may exceed the bound by one record each.
     pub(super) fn within(bytes: u64, partitions: u32) -> Self {
         let records = Partitioned::for_cache(partitions, bytes as usize);
@@ -132,7 +132,7 @@ impl RecordCache {
     /// Evicts the least used of the next keys. Returns `false` if it has found none.
     fn evict_page(&self, scores: &UseScores) -> bool {
         let mut keys = PackedKeys::default();
-        // Score, number in `keys`, and partition.
+        // Score, index in `keys`, and partition.
         let mut page = Vec::new();
         let mut sampled_share = 0.0;
         while page.len() < PAGE_KEYS && sampled_share < 1.0 {
@@ -148,8 +148,8 @@ impl RecordCache {
         let live_bytes = || self.records.memory_bounds().live_bytes;
         let enough_bytes = live_bytes().saturating_sub(self.bytes_max / FREED_SHARE);
         let mut evicted = 0;
-        for &(_, number, partition) in &page[..page.len().div_ceil(VICTIMS_SHARE)] {
-            let (key, _) = keys.get(number);
+        for &(_, index, partition) in &page[..page.len().div_ceil(VICTIMS_SHARE)] {
+            let (key, _) = keys.get(index);
             self.remove(partition, key);
             evicted += 1;
             if live_bytes() < enough_bytes {

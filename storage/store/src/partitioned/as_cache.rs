@@ -21,7 +21,7 @@ impl Partitioned {
         Self::with_slab(partitions, Slab::with_address_space(2 * bytes, None))
     }
 
-    /// The most bytes that the store can surely take. They are less than it was made for if the system had too little address space.
+    /// The bytes that the store can surely hold. This is less than requested if the process had too little address space.
     pub(crate) fn capacity_bytes(&self) -> u64 {
         self.slab.address_bytes() as u64 / 2
     }
