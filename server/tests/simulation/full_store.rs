@@ -5,13 +5,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use batchkv_client::{Batch, Client, Outcome};
+use batchkv_cluster::gossip::SUSPECT_AFTER;
 use batchkv_protocol::Refusal;
 use batchkv_simulation::mutant::Mutant;
 use batchkv_store::Engine as _;
 use tokio::time::sleep;
 
 use crate::chosen;
-use crate::clients::connect;
+use crate::clients::{connect, partition, shared_key};
 use crate::sim_cluster::{PARTITIONS, REPLICAS, Setup, SimCluster, join_all, run_in};
 
 const VALUE: [u8; 2000] = [7; 2000];
@@ -19,6 +20,7 @@ const VALUE: [u8; 2000] = [7; 2000];
 const WRITERS: u64 = 40;
 /// Time for announcements and commits to reach every server.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
+const SMALLEST_MACHINE: usize = 1;
 
 /// The memory limit of a machine's server.
 pub(crate) fn limit_bytes(machine: usize) -> u64 {
@@ -145,7 +147,7 @@ async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
                 ));
             }
         }
-        let smallest = world.servers()[1].1.member.id();
+        let smallest = world.servers()[SMALLEST_MACHINE].1.member.id();
         if full.iter().any(|full| *full != [smallest]) {
             return Err(format!(
                 "server {smallest} is full, but the servers name {full:?}"
@@ -156,28 +158,119 @@ async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
     Ok(())
 }
 
-fn run(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
+/// The leader of partition 1 misses a put of partition 0, but the third server announces the memory that is free after that put.
+async fn a_lagging_leader_admits_puts(world: &Rc<SimCluster>) -> Result<(), String> {
+    // One value takes over half of this limit. After more values, the lagging server would get a snapshot instead of the log.
+    world.limit_bytes.set(|_| 4 << 10);
+    world.found().await?;
+    let leader = |partition| Some(world.leader(partition)?.0.member.id());
+    let leaders = || {
+        leader(0)
+            .zip(leader(1))
+            .filter(|(first, second)| first != second)
+    };
+    world
+        .until("two leaders", async |_| leaders().is_some())
+        .await?;
+    sleep(SETTLE_TIME).await;
+    let (ahead, lagging) = leaders().ok_or("a leader has changed")?;
+    let client = connect(world).await;
+    let key_of = |wanted| {
+        (0..)
+            .map(shared_key)
+            .find(|key| partition(key) == wanted)
+            .unwrap()
+    };
+    let store = async |key: &[u8], value: &[u8]| match write(&client, key, Some(value)).await {
+        Put::Stored => Ok(()),
+        put => Err(format!("a put that fits was {put:?}")),
+    };
+    world.network.set_cut(ahead, lagging, true);
+    store(&key_of(0), &VALUE).await?;
+    sleep(SETTLE_TIME / 2).await;
+    world.network.mend();
+    for _ in 0..100 {
+        store(&key_of(1), b"short").await?;
+        sleep(Duration::from_millis(10)).await;
+    }
+    Ok(())
+}
+
+/// No announcement can confirm that the dead server is full, so the leaders must not answer busy for ever.
+async fn refuses_for_a_dead_server(world: &Rc<SimCluster>) -> Result<(), String> {
+    world.found().await?;
+    sleep(SETTLE_TIME).await;
+    world.kill(SMALLEST_MACHINE).await;
+    sleep(SUSPECT_AFTER).await;
+    let puts = fill(world, 0).await?;
+    let full = puts.iter().filter(|(_, put)| *put == Put::Full).count() as u64;
+    if full < WRITERS {
+        return Err(format!("only {full} writers were told of the full store"));
+    }
+    let stored_bytes = (puts.len() as u64 - full) * VALUE.len() as u64;
+    // Leaders do not see each other's puts in flight. The next larger server would allow twice as much.
+    if stored_bytes > limit_bytes(SMALLEST_MACHINE) * 3 / 2 {
+        return Err(format!(
+            "{stored_bytes} bytes exceed the dead server's limit"
+        ));
+    }
+    Ok(())
+}
+
+fn run(
+    seed: u64,
+    mutant: Option<Mutant>,
+    scenario: impl AsyncFnOnce(&Rc<SimCluster>) -> Result<(), String>,
+) -> Result<(), String> {
     let setup = Setup {
         machines: Some(3),
         sync: None,
         replicas: REPLICAS,
         has_memory_limits: true,
     };
-    run_in(seed, mutant, setup, stays_within_all_limits).outcome
+    run_in(seed, mutant, setup, scenario).outcome
 }
 
 #[test]
 fn the_smallest_server_limits_the_puts_of_many_writers() {
     for seed in chosen(0..10) {
-        assert_eq!(run(seed, None), Ok(()), "seed {seed}");
+        assert_eq!(
+            run(seed, None, stays_within_all_limits),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn a_lagging_leader_does_not_refuse_puts_that_fit() {
+    for seed in chosen(0..10) {
+        assert_eq!(
+            run(seed, None, a_lagging_leader_admits_puts),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn the_limit_of_a_dead_server_refuses_puts() {
+    for seed in chosen(0..10) {
+        assert_eq!(
+            run(seed, None, refuses_for_a_dead_server),
+            Ok(()),
+            "seed {seed}"
+        );
     }
 }
 
 #[test]
 fn a_leader_that_ignores_other_servers_or_puts_in_flight_is_caught() {
     for mutant in [Mutant::OthersRoomIgnored, Mutant::PutsInFlightIgnored] {
-        let is_caught =
-            |seed| run(seed, Some(mutant)).is_err_and(|it| it.contains("exceeds its limit"));
+        let is_caught = |seed| {
+            run(seed, Some(mutant), stays_within_all_limits)
+                .is_err_and(|it| it.contains("exceeds its limit"))
+        };
         assert!((0..10).any(is_caught), "{mutant:?}");
     }
 }

@@ -4,6 +4,9 @@
 //! the same records as they do. So another server's room is the announced one, less what this server has gained since. Each
 //! announcement thus gives a *ceiling*: this server's live bytes at which the other one is full.
 //!
+//! That estimate is too low on a server that lags: the announced room already counts the puts that this server has yet to apply.
+//! So a put that fits the announced rooms is refused as busy and resent, until an announcement confirms the shortage.
+//!
 //! A server that receives snapshots gains records that the others already have. It then takes their announced room as it is.
 //! While it holds a partition twice, its own room counts for nobody, and the others keep its earlier ceiling.
 //! Both states outlast the snapshot briefly. In that time a put must also fit the ceilings, or it is refused as busy and resent.
@@ -37,6 +40,8 @@ struct LimitedServer {
     announcement: u64,
     /// This server's live bytes at the other's last announcements.
     live_bytes: [u64; 2],
+    /// Whether it holds a partition twice, so that its announcements do not tell its room.
+    has_duplicates: bool,
 }
 
 impl LimitedServer {
@@ -51,6 +56,7 @@ impl LimitedServer {
             ceiling: ceiling.max(at(older.min(old))).min(at(live_bytes)),
             announcement,
             live_bytes: [old, live_bytes],
+            has_duplicates: false,
         }
     }
 }
@@ -59,6 +65,8 @@ impl LimitedServer {
 #[derive(Debug)]
 struct VotersRoom {
     ceiling: AtomicU64,
+    /// The lowest ceiling among the voters that do not announce their room at present.
+    silent_ceiling: AtomicU64,
     announced_bytes: AtomicU64,
     oldest_announcement: AtomicU64,
 }
@@ -81,6 +89,7 @@ impl<E: Engine> Room<E> {
     pub(super) fn new(engine: Arc<E>, partitions: usize) -> Self {
         let unlimited = |_| VotersRoom {
             ceiling: NO_CEILING.into(),
+            silent_ceiling: NO_CEILING.into(),
             announced_bytes: NO_CEILING.into(),
             oldest_announcement: 0.into(),
         };
@@ -213,6 +222,22 @@ impl<E: Engine> Room<E> {
         (bytes > 0).then(reserve).transpose()
     }
 
+    /// Whether the puts among `operations` fit this server's room and the rooms that the other voters have last announced.
+    /// For a silent voter the estimate counts, because no announcement will confirm it.
+    #[must_use]
+    pub fn fits_announced_rooms<'a>(
+        &self,
+        partition: u32,
+        operations: impl Iterator<Item = Operation<'a>>,
+    ) -> bool {
+        let voters = &self.voters[partition as usize];
+        let silent_ceiling = voters.silent_ceiling.load(Ordering::Relaxed);
+        let bytes = memory_limit::put_bytes(operations);
+        bytes <= voters.announced_bytes.load(Ordering::Relaxed)
+            && bytes <= silent_ceiling.saturating_sub(self.engine.live_bytes())
+            && self.own_room_bytes().is_none_or(|own| bytes <= own)
+    }
+
     /// The servers that are full, as far as this one knows. `me` is its id.
     pub(super) fn full_servers(&self, me: u64) -> Vec<u64> {
         let servers = self.of_servers(me).into_iter();
@@ -240,10 +265,13 @@ impl<E: Engine> Room<E> {
         if mutant::is(Mutant::OthersRoomIgnored) {
             return;
         }
+        let mut others = self.others.lock();
         if announcement.features & HAS_DUPLICATES != 0 {
+            if let Some(other) = others.get_mut(&from) {
+                other.has_duplicates = true;
+            }
             return;
         }
-        let mut others = self.others.lock();
         let number = others
             .values()
             .map(|it| it.announcement + 1)
@@ -261,7 +289,12 @@ impl<E: Engine> Room<E> {
     }
 
     /// Forgets servers that have left, and finds the ceiling of each partition that runs here.
-    pub(super) fn update(&self, directory: &Directory, local: &BTreeMap<u32, LocalReplica>) {
+    pub(super) fn update(
+        &self,
+        directory: &Directory,
+        local: &BTreeMap<u32, LocalReplica>,
+        is_alive: impl Fn(u64) -> bool,
+    ) {
         let is_there = |id: u64| {
             directory
                 .server(id)
@@ -287,6 +320,14 @@ impl<E: Engine> Room<E> {
             voters
                 .ceiling
                 .store(lowest(|it| it.ceiling), Ordering::Relaxed);
+            let ceiling_if_silent = |id| {
+                let other = others.get(&id)?;
+                (other.has_duplicates || !is_alive(id)).then_some(other.ceiling)
+            };
+            let silent_ceiling = local.status.voters().filter_map(ceiling_if_silent).min();
+            voters
+                .silent_ceiling
+                .store(silent_ceiling.unwrap_or(NO_CEILING), Ordering::Relaxed);
         }
     }
 }

@@ -139,7 +139,10 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
     ) {
         self.room.imports.settle(now);
         self.room.follow_former_limit();
-        self.room.update(directory, local);
+        let peers = self.peers.lock();
+        let is_alive = |server| peers.is_alive(server, now);
+        self.room.update(directory, local, is_alive);
+        drop(peers);
         self.expect_checkpoint(local);
     }
 

@@ -74,16 +74,19 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
     let Some(handle) = present.flatten() else {
         return shared.send_away(group);
     };
-    let memory = match shared.admit(turn.partition.number, || group.group().operations()) {
+    let number = turn.partition.number;
+    let operations = || group.group().operations();
+    let memory = match shared.admit(number, operations) {
         Ok(memory) => memory,
+        Err(Refusal::OutOfMemory) if shared.room.fits_announced_rooms(number, operations()) => {
+            return group.refuse(Answer::Refused(Refusal::Busy));
+        }
         Err(reason) => return group.refuse(Answer::Refused(reason)),
     };
     let options = group.group().options();
     // A session is opened even if the disk is full: it takes little room, and its client learns the state from its
     // first write.
-    let on_disk = shared
-        .disks
-        .admit(turn.partition.number, group.group().operations());
+    let on_disk = shared.disks.admit(number, operations());
     if let Err(reason) = on_disk
         && !options.opens
     {
