@@ -203,11 +203,13 @@ async fn refuses_for_a_dead_server(world: &Rc<SimCluster>) -> Result<(), String>
     world.kill(SMALLEST_MACHINE).await;
     sleep(SUSPECT_AFTER).await;
     let puts = fill(world, 0).await?;
-    let full = puts.iter().filter(|(_, put)| *put == Put::Full).count() as u64;
-    if full < WRITERS {
-        return Err(format!("only {full} writers were told of the full store"));
+    let refused_puts = puts.iter().filter(|(_, put)| *put == Put::Full).count() as u64;
+    if refused_puts < WRITERS {
+        return Err(format!(
+            "only {refused_puts} writers were told of the full store"
+        ));
     }
-    let stored_bytes = (puts.len() as u64 - full) * VALUE.len() as u64;
+    let stored_bytes = (puts.len() as u64 - refused_puts) * VALUE.len() as u64;
     // Leaders do not see each other's puts in flight. The next larger server would allow twice as much.
     if stored_bytes > limit_bytes(SMALLEST_MACHINE) * 3 / 2 {
         return Err(format!(
@@ -254,7 +256,7 @@ fn a_lagging_leader_does_not_refuse_puts_that_fit() {
 }
 
 #[test]
-fn the_limit_of_a_dead_server_refuses_puts() {
+fn a_leader_refuses_puts_beyond_the_limit_of_a_dead_server() {
     for seed in chosen(0..10) {
         assert_eq!(
             run(seed, None, refuses_for_a_dead_server),

@@ -59,10 +59,10 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
     }
 
     pub(super) fn receive(&mut self, from: u64, announcement: Announcement) {
-        self.shared.room.receive(from, announcement);
+        let now = self.shared.started.elapsed();
+        self.shared.room.receive(from, announcement, now);
         self.shared.disks.receive(from, announcement.features);
-        self.upgrade
-            .receive(from, announcement.features, self.shared.started.elapsed());
+        self.upgrade.receive(from, announcement.features, now);
         if let Some(wall) = announcement.unix_nanos.map(Duration::from_nanos) {
             self.clocks.receive(from, wall, self.shared.clock.elapsed());
         }

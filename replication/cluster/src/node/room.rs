@@ -5,7 +5,7 @@
 //! announcement thus gives a *ceiling*: this server's live bytes at which the other one is full.
 //!
 //! That estimate is too low on a server that lags: the announced room already counts the puts that this server has yet to apply.
-//! So a put that fits the announced rooms is refused as busy and resent, until an announcement confirms the shortage.
+//! So a put that fits the announced free memory is refused as busy and resent, until an announcement confirms the shortage.
 //!
 //! A server that receives snapshots gains records that the others already have. It then takes their announced room as it is.
 //! While it holds a partition twice, its own room counts for nobody, and the others keep its earlier ceiling.
@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use batchkv_protocol::{Operation, Refusal};
 #[cfg(feature = "simulation")]
@@ -23,7 +24,7 @@ use batchkv_store::memory_limit::{self, Reservation, Reservations};
 
 use crate::announcement::{Announcement, HAS_DUPLICATES, MemoryRoom};
 use crate::directory::Directory;
-use crate::gossip::LocalReplica;
+use crate::gossip::{LocalReplica, SUSPECT_AFTER};
 use crate::mutex::Mutex;
 use crate::placement::ServerState;
 use crate::state_machines::ImportMemory;
@@ -40,13 +41,19 @@ struct LimitedServer {
     announcement: u64,
     /// This server's live bytes at the other's last announcements.
     live_bytes: [u64; 2],
-    /// Whether it holds a partition twice, so that its announcements do not tell its room.
-    has_duplicates: bool,
+    /// When its last usable announcement arrived, on this server's monotonic clock.
+    announced_at: Duration,
 }
 
 impl LimitedServer {
     /// The other server may not have applied this one's latest gains yet, so they do not raise the ceiling.
-    fn after(known: Option<&Self>, memory: MemoryRoom, live_bytes: u64, announcement: u64) -> Self {
+    fn after(
+        known: Option<&Self>,
+        memory: MemoryRoom,
+        live_bytes: u64,
+        announcement: u64,
+        now: Duration,
+    ) -> Self {
         let (ceiling, [older, old]) =
             known.map_or((0, [live_bytes; 2]), |it| (it.ceiling, it.live_bytes));
         let at = |live_bytes| memory.room_bytes.saturating_add(live_bytes);
@@ -56,7 +63,7 @@ impl LimitedServer {
             ceiling: ceiling.max(at(older.min(old))).min(at(live_bytes)),
             announcement,
             live_bytes: [old, live_bytes],
-            has_duplicates: false,
+            announced_at: now,
         }
     }
 }
@@ -65,7 +72,8 @@ impl LimitedServer {
 #[derive(Debug)]
 struct VotersRoom {
     ceiling: AtomicU64,
-    /// The lowest ceiling among the voters that do not announce their room at present.
+    /// The lowest ceiling among the voters that have stopped announcing their free memory: they are down, hold a partition twice,
+    /// have a full disk, or run a release without announcements.
     silent_ceiling: AtomicU64,
     announced_bytes: AtomicU64,
     oldest_announcement: AtomicU64,
@@ -222,10 +230,10 @@ impl<E: Engine> Room<E> {
         (bytes > 0).then(reserve).transpose()
     }
 
-    /// Whether the puts among `operations` fit this server's room and the rooms that the other voters have last announced.
-    /// For a silent voter the estimate counts, because no announcement will confirm it.
+    /// Whether the puts among `operations` fit this server's free memory, and the free memory that the other voters last announced.
+    /// For a voter that has stopped announcing, this server's estimate decides.
     #[must_use]
-    pub fn fits_announced_rooms<'a>(
+    pub fn fits_announced_memory<'a>(
         &self,
         partition: u32,
         operations: impl Iterator<Item = Operation<'a>>,
@@ -260,18 +268,15 @@ impl<E: Engine> Room<E> {
         others.chain(own.map(|own| (me, own))).collect()
     }
 
-    pub(super) fn receive(&self, from: u64, announcement: Announcement) {
+    pub(super) fn receive(&self, from: u64, announcement: Announcement, now: Duration) {
         #[cfg(feature = "simulation")]
         if mutant::is(Mutant::OthersRoomIgnored) {
             return;
         }
-        let mut others = self.others.lock();
         if announcement.features & HAS_DUPLICATES != 0 {
-            if let Some(other) = others.get_mut(&from) {
-                other.has_duplicates = true;
-            }
             return;
         }
+        let mut others = self.others.lock();
         let number = others
             .values()
             .map(|it| it.announcement + 1)
@@ -283,7 +288,13 @@ impl<E: Engine> Room<E> {
         if let Some(memory) = announcement.memory {
             others.insert(
                 from,
-                LimitedServer::after(known.as_ref(), memory, self.engine.live_bytes(), number),
+                LimitedServer::after(
+                    known.as_ref(),
+                    memory,
+                    self.engine.live_bytes(),
+                    number,
+                    now,
+                ),
             );
         }
     }
@@ -293,7 +304,7 @@ impl<E: Engine> Room<E> {
         &self,
         directory: &Directory,
         local: &BTreeMap<u32, LocalReplica>,
-        is_alive: impl Fn(u64) -> bool,
+        now: Duration,
     ) {
         let is_there = |id: u64| {
             directory
@@ -322,7 +333,8 @@ impl<E: Engine> Room<E> {
                 .store(lowest(|it| it.ceiling), Ordering::Relaxed);
             let ceiling_if_silent = |id| {
                 let other = others.get(&id)?;
-                (other.has_duplicates || !is_alive(id)).then_some(other.ceiling)
+                let is_silent = now.saturating_sub(other.announced_at) > SUSPECT_AFTER;
+                is_silent.then_some(other.ceiling)
             };
             let silent_ceiling = local.status.voters().filter_map(ceiling_if_silent).min();
             voters
@@ -334,8 +346,6 @@ impl<E: Engine> Room<E> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use batchkv_store::{Dashmap, Exportable as _};
 
     use super::*;
@@ -398,6 +408,7 @@ mod tests {
                     memory,
                     ..announcement(0)
                 },
+                Duration::ZERO,
             );
             room.follow_former_limit();
             room.own().unwrap().max_bytes
@@ -415,7 +426,7 @@ mod tests {
         let engine = Arc::new(Dashmap::new(1, None));
         let room = Room::new(Arc::clone(&engine), 1);
         room.limit(MAX_BYTES);
-        room.receive(2, announcement(MAX_BYTES / 2));
+        room.receive(2, announcement(MAX_BYTES / 2), Duration::ZERO);
         let import = room.imports.begin(1, 1);
         engine
             .import(0, b"key", &vec![0; MAX_BYTES as usize])
@@ -431,16 +442,17 @@ mod tests {
     #[test]
     fn a_server_with_a_second_copy_keeps_its_earlier_room() {
         let room = Room::new(Arc::new(Dashmap::new(1, None)), 1);
-        room.receive(2, announcement(MAX_BYTES / 2));
+        room.receive(2, announcement(MAX_BYTES / 2), Duration::ZERO);
         room.receive(
             2,
             Announcement {
                 features: HAS_DUPLICATES,
                 ..announcement(0)
             },
+            Duration::ZERO,
         );
         assert!(room.full_servers(1).is_empty());
-        room.receive(2, announcement(0));
+        room.receive(2, announcement(0), Duration::ZERO);
         assert_eq!(room.full_servers(1), [2]);
     }
 }

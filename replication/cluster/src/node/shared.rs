@@ -139,10 +139,7 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
     ) {
         self.room.imports.settle(now);
         self.room.follow_former_limit();
-        let peers = self.peers.lock();
-        let is_alive = |server| peers.is_alive(server, now);
-        self.room.update(directory, local, is_alive);
-        drop(peers);
+        self.room.update(directory, local, now);
         self.expect_checkpoint(local);
     }
 

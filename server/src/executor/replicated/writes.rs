@@ -78,7 +78,7 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
     let operations = || group.group().operations();
     let memory = match shared.admit(number, operations) {
         Ok(memory) => memory,
-        Err(Refusal::OutOfMemory) if shared.room.fits_announced_rooms(number, operations()) => {
+        Err(Refusal::OutOfMemory) if shared.room.fits_announced_memory(number, operations()) => {
             return group.refuse(Answer::Refused(Refusal::Busy));
         }
         Err(reason) => return group.refuse(Answer::Refused(reason)),
