@@ -150,7 +150,7 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
     let own_bytes = CONNECTION_BYTES + context.access.session_bytes();
     let budget = &context.budget;
     if budget.gateway_connections.available_permits() < own_bytes {
-        // The peer may just have closed its last connection. The thread's other tasks handle that first, and free its permits.
+        // The peer may just have closed its previous connection. The thread's other tasks handle that first, and free its permits.
         tokio::task::yield_now().await;
     }
     let Ok(_buffers) = budget

@@ -158,9 +158,10 @@ async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
     Ok(())
 }
 
-/// The leader of partition 1 misses a put of partition 0, but the third server announces the memory that is free after that put.
+/// A cut link keeps a put of partition 0 from the leader of partition 1. The third server's announcement already counts that put.
+/// When the leader applies the put, its estimate of the third server counts the put a second time.
 async fn a_lagging_leader_admits_puts(world: &Rc<SimCluster>) -> Result<(), String> {
-    // One value takes over half of this limit. After more values, the lagging server would get a snapshot instead of the log.
+    // One value takes over half of this limit. Several missed puts would bring the lagging server a snapshot instead of the log.
     world.limit_bytes.set(|_| 4 << 10);
     world.found().await?;
     let leader = |partition| Some(world.leader(partition)?.0.member.id());

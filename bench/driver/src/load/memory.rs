@@ -55,8 +55,9 @@ pub(crate) struct RequestMemory {
     /// Ordered by index.
     pub(crate) notes: Vec<RecordedWrite>,
     pub(crate) frames: Vec<Frame>,
-    /// The last result of [`frame_of`](Self::frame_of), and its steps. Most answers belong to the same frame as the one before.
+    /// The last result of [`frame_of`](Self::frame_of). Most answers belong to the same frame as the one before.
     found_frame: usize,
+    /// The steps of `found_frame`.
     found_steps: Range<usize>,
     /// The versions that were read; in a request of conditional puts, one for each step.
     pub(crate) versions: Vec<VersionRead>,

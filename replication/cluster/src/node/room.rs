@@ -5,7 +5,8 @@
 //! announcement thus gives a *ceiling*: this server's live bytes at which the other one is full.
 //!
 //! That estimate is too low on a server that lags: the announced room already counts the puts that this server has yet to apply.
-//! So a put that fits the announced free memory is refused as busy and resent, until an announcement confirms the shortage.
+//! So a put that fits only the announced free memory is refused as busy. The client resends it, and later announcements decide.
+//! For a server that has stopped announcing, the estimate is final.
 //!
 //! A server that receives snapshots gains records that the others already have. It then takes their announced room as it is.
 //! While it holds a partition twice, its own room counts for nobody, and the others keep its earlier ceiling.
@@ -72,11 +73,31 @@ impl LimitedServer {
 #[derive(Debug)]
 struct VotersRoom {
     ceiling: AtomicU64,
-    /// The lowest ceiling among the voters that have stopped announcing their free memory: they are down, hold a partition twice,
-    /// have a full disk, or run a release without announcements.
+    /// The lowest ceiling among the voters without a usable announcement for [`SUSPECT_AFTER`].
+    /// Such a voter is down, holds a partition twice, has a full disk, or runs a release without announcements.
     silent_ceiling: AtomicU64,
     announced_bytes: AtomicU64,
     oldest_announcement: AtomicU64,
+}
+
+impl VotersRoom {
+    fn update(&self, voters: &[&LimitedServer], now: Duration) {
+        let lowest = |bytes: fn(&&LimitedServer) -> u64| {
+            voters.iter().map(bytes).min().unwrap_or(NO_CEILING)
+        };
+        self.announced_bytes
+            .store(lowest(|it| it.announced_bytes), Ordering::Relaxed);
+        self.oldest_announcement
+            .store(lowest(|it| it.announcement), Ordering::Relaxed);
+        self.ceiling
+            .store(lowest(|it| it.ceiling), Ordering::Relaxed);
+        let silent = voters
+            .iter()
+            .filter(|it| now.saturating_sub(it.announced_at) > SUSPECT_AFTER);
+        let silent_ceiling = silent.map(|it| it.ceiling).min();
+        self.silent_ceiling
+            .store(silent_ceiling.unwrap_or(NO_CEILING), Ordering::Relaxed);
+    }
 }
 
 /// A member's knowledge of its own memory and of the others'.
@@ -317,29 +338,9 @@ impl<E: Engine> Room<E> {
         self.servers
             .store(servers.count().max(1) as u64, Ordering::Relaxed);
         for (&partition, local) in local {
-            let lowest = |bytes: fn(&LimitedServer) -> u64| {
-                let limited = local.status.voters().filter_map(|id| others.get(&id));
-                limited.map(bytes).min().unwrap_or(NO_CEILING)
-            };
-            let voters = &self.voters[partition as usize];
-            voters
-                .announced_bytes
-                .store(lowest(|it| it.announced_bytes), Ordering::Relaxed);
-            voters
-                .oldest_announcement
-                .store(lowest(|it| it.announcement), Ordering::Relaxed);
-            voters
-                .ceiling
-                .store(lowest(|it| it.ceiling), Ordering::Relaxed);
-            let ceiling_if_silent = |id| {
-                let other = others.get(&id)?;
-                let is_silent = now.saturating_sub(other.announced_at) > SUSPECT_AFTER;
-                is_silent.then_some(other.ceiling)
-            };
-            let silent_ceiling = local.status.voters().filter_map(ceiling_if_silent).min();
-            voters
-                .silent_ceiling
-                .store(silent_ceiling.unwrap_or(NO_CEILING), Ordering::Relaxed);
+            let limited = local.status.voters().filter_map(|id| others.get(&id));
+            let voters: Vec<_> = limited.collect();
+            self.voters[partition as usize].update(&voters, now);
         }
     }
 }
@@ -387,6 +388,38 @@ mod tests {
         assert_eq!(refusal(), None);
         engine.import(0, b"key", value).unwrap();
         assert_eq!(refusal(), Some(Refusal::Busy));
+    }
+
+    #[test]
+    fn the_estimate_is_final_only_for_a_voter_without_a_recent_usable_announcement() {
+        let engine = Arc::new(Dashmap::new(1, None));
+        let room = Room::new(Arc::clone(&engine), 1);
+        let fits = |now, value_bytes: u64| {
+            room.voters[0].update(&[&room.others.lock()[&2]], now);
+            let put = Operation::Put {
+                key: "key".into(),
+                value: &vec![0; value_bytes as usize],
+            };
+            room.fits_announced_memory(0, [put].into_iter())
+        };
+        room.receive(2, announcement(MAX_BYTES), Duration::ZERO);
+        engine
+            .import(0, b"key", &vec![0; MAX_BYTES as usize * 3 / 4])
+            .unwrap();
+        assert!(fits(SUSPECT_AFTER, MAX_BYTES / 2));
+        assert!(!fits(SUSPECT_AFTER, MAX_BYTES));
+
+        let later = 2 * SUSPECT_AFTER;
+        let unusable = Announcement {
+            features: HAS_DUPLICATES,
+            ..announcement(MAX_BYTES)
+        };
+        room.receive(2, unusable, later);
+        assert!(!fits(later, MAX_BYTES / 2));
+        assert!(fits(later, MAX_BYTES / 8));
+
+        room.receive(2, announcement(MAX_BYTES), later);
+        assert!(fits(later, MAX_BYTES / 2));
     }
 
     #[test]

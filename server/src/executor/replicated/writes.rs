@@ -78,6 +78,7 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
     let operations = || group.group().operations();
     let memory = match shared.admit(number, operations) {
         Ok(memory) => memory,
+        // Only an estimate says that another voter is full, and it is too low if this server lags.
         Err(Refusal::OutOfMemory) if shared.room.fits_announced_memory(number, operations()) => {
             return group.refuse(Answer::Refused(Refusal::Busy));
         }

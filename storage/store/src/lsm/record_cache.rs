@@ -129,7 +129,7 @@ impl RecordCache {
         }
     }
 
-    /// Evicts the least used of the next keys. Returns `false` if it has found none.
+    /// Samples about [`PAGE_KEYS`] cached keys, and evicts the least used of them. Returns `false` if it has found none.
     fn evict_page(&self, scores: &UseScores) -> bool {
         let mut keys = PackedKeys::default();
         // Score, index in `keys`, and partition.
