@@ -41,16 +41,29 @@ LOAD = ("--workload", "A", "--records", "8", "--rate", "200", "--warmup-secs", "
         ("delete-uncovers-old-value", "must"),
         ("expires-early", "found nothing"),
         ("buffers-log", "found nothing"),
-        ("followers-read-their-copy", "A member must refuse a get or return the latest value"),
-        pytest.param("leader-reads-its-copy", "A member must refuse", marks=[cuts, pytest.mark.deployments]),
         pytest.param("reply-before-commit", "must", marks=[cuts, pytest.mark.deployments]),
-        pytest.param("finds-nothing-without-leader", "A member must refuse", marks=[cuts, pytest.mark.deployments]),
         pytest.param("followers-skip-deletes", "must", marks=pytest.mark.deployments),
     ],
 )
 def test_a_load_finds_its_bug(bug: str, words: str, tmp_path: Path) -> None:
     result = try_variant(bug, BUGS[bug], tmp_path, PROGRAMS)
     assert result.status == BUG and words in result.text, result.text
+
+
+@pytest.mark.parametrize(
+    "bug",
+    [
+        "followers-read-their-copy",
+        pytest.param("leader-reads-its-copy", marks=[cuts, pytest.mark.deployments]),
+        pytest.param("finds-nothing-without-leader", marks=[cuts, pytest.mark.deployments]),
+    ],
+)
+def test_the_readers_find_a_stale_member(bug: str, tmp_path: Path) -> None:
+    result = try_variant(bug, BUGS[bug], tmp_path, PROGRAMS)
+    assert result.status == BUG and " at member " in result.text, result.text
+    # In an election the load's own gets can be stale too. The result's text then names their rule, and not the readers' rule.
+    findings = json.loads((tmp_path / "logs/latest/summary.json").read_text())["findings"]
+    assert "stale-members" in [finding["rule"] for finding in findings], findings
 
 
 @pytest.mark.parametrize(("style", "load"), [(style, load) for style, loads in single_store.STYLES.items() for load in loads])

@@ -74,6 +74,26 @@ def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> 
 
 
 @pytest.mark.parametrize(
+    ("rule", "first_line"),
+    [
+        ("stale-members", "A member must refuse, but member 2 did not."),
+        ("not-linearizable", "Operations must have an order, but not so for key '7':"),
+    ],
+)
+def test_a_bug_is_told_by_the_rule_of_its_violation(rule: str, first_line: str) -> None:
+    findings = [
+        {"rule": "not-linearizable", "reason": "Operations must have an order, but these have none."},
+        {"rule": "stale-members", "reason": "A member must refuse, but member 2 did not."},
+    ]
+    get = {"text": "found nothing", "member": 2, "begin_secs": 1.0, "end_secs": 1.5}
+    violation = {"rule": rule, "key": "7", "operations": [get]}
+    summary = SOUND | {"findings": findings, "violation": violation, "member_reads": {"compared": 1}}
+    result = results.judge(Outcome(1, Path(), [], summary), "", has_members=True)
+    assert result.status == BUG
+    assert result.text.splitlines() == [first_line, "  1.000000 to 1.500000 s     found nothing at member 2"]
+
+
+@pytest.mark.parametrize(
     ("kind", "role", "reason", "complaints", "status"),
     [
         ("unsupported", "client", "", "", NOT_TRIED),
