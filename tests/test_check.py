@@ -30,6 +30,12 @@ cuts = pytest.mark.skipif(user_namespace.obstacle() is not None, reason=str(user
 LOAD = ("--workload", "A", "--records", "8", "--rate", "200", "--warmup-secs", "0")
 
 
+def has_stale_member(run: Path) -> bool:
+    """In an election the load's own gets can be stale too. The printed text may then show `not-linearizable` instead."""
+    findings = json.loads((run / "summary.json").read_text())["findings"]
+    return any(it["rule"] == "stale-members" and it["reason"].startswith("A member must refuse a get") for it in findings)
+
+
 @pytest.mark.parametrize(
     ("bug", "words"),
     [
@@ -61,9 +67,7 @@ def test_a_load_finds_its_bug(bug: str, words: str, tmp_path: Path) -> None:
 def test_the_readers_find_a_stale_member(bug: str, tmp_path: Path) -> None:
     result = try_variant(bug, BUGS[bug], tmp_path, PROGRAMS)
     assert result.status == BUG and " at member " in result.text, result.text
-    # In an election the load's own gets can be stale too. The result's text then names their rule, and not the readers' rule.
-    findings = json.loads((tmp_path / "logs/latest/summary.json").read_text())["findings"]
-    assert "stale-members" in [finding["rule"] for finding in findings], findings
+    assert has_stale_member(tmp_path / "logs/latest")
 
 
 @pytest.mark.parametrize(("style", "load"), [(style, load) for style, loads in single_store.STYLES.items() for load in loads])
@@ -208,4 +212,4 @@ def test_members_are_cut_over_ssh(
     store = description(tmp_path, is_replicated=True, variant=variant)
     done = real.run("--store", str(store), *LOAD, "--secs", "12", "--event", "1s cut leader|rest 10s")
     assert done.returncode == code and "event       1s cut" in done.stdout, done.stdout + done.stderr
-    assert ("A member must refuse a get" in done.stdout) == bool(variant)
+    assert has_stale_member(real.latest) == bool(variant)

@@ -158,7 +158,7 @@ async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
     Ok(())
 }
 
-/// A cut link keeps a put of partition 0 from the leader of partition 1. The third server's announcement already counts that put.
+/// A link is cut, so the leader of partition 1 misses a put of partition 0. The third server's announcement already counts that put.
 /// When the leader applies the put, its estimate of the third server counts the put a second time.
 async fn a_lagging_leader_admits_puts(world: &Rc<SimCluster>) -> Result<(), String> {
     // One value takes over half of this limit. Several missed puts would bring the lagging server a snapshot instead of the log.

@@ -80,7 +80,7 @@ def test_a_run_with_a_summary(changes: dict, has_members: bool, status: str) -> 
         ("not-linearizable", "Operations must have an order, but not so for key '7':"),
     ],
 )
-def test_a_bug_is_told_by_the_rule_of_its_violation(rule: str, first_line: str) -> None:
+def test_a_bug_report_uses_the_rule_of_its_violation(rule: str, first_line: str) -> None:
     findings = [
         {"rule": "not-linearizable", "reason": "Operations must have an order, but these have none."},
         {"rule": "stale-members", "reason": "A member must refuse, but member 2 did not."},

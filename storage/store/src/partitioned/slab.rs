@@ -169,7 +169,7 @@ impl Slab {
         Self::with_address_space(usize::MAX, memory_bytes_max)
     }
 
-    /// Asks for `address_bytes` of address space, rounded up to a power of two, and for no less than [`UNITS_MIN`].
+    /// Asks for `address_bytes` of address space. The number of units is a power of two from [`UNITS_MIN`] to [`UNITS_MAX`].
     pub(super) fn with_address_space(address_bytes: usize, memory_bytes_max: Option<u64>) -> Self {
         let units = (address_bytes / UNIT_BYTES).clamp(UNITS_MIN, UNITS_MAX);
         let words = reserve_words(units.next_power_of_two());
