@@ -27,6 +27,9 @@ from bench.launcher.machines.preflight import claim, local_ports
 SSHD = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
 MANIFEST = CHECKOUT / "bench" / "launcher" / "tests" / "data" / "geni-get.json"
 PRIVILEGE_SEPARATION = Path("/run/sshd")
+# No port is 10,000 higher, so a server with this port takes any free port for its peers.
+# A new namespace gives the ports 32768 to 60999 to outgoing connections, so the launcher's ssh cannot take this one.
+HIGH_PORT = 62000
 
 
 def why_not() -> str | None:
@@ -397,13 +400,12 @@ def test_a_leader_that_is_cut_off_loses_its_partitions(
 
     def leaders() -> list[int | None]:
         """As the second server sees them. The first server has the id 1."""
-        status = experiment.on(1, f"{real.programs}/batchkv-admin --hosts {experiment.machines.address(1)}:60000 status --json")
+        status = experiment.on(1, f"{real.programs}/batchkv-admin --hosts {experiment.machines.address(1)}:{HIGH_PORT} status --json")
         return [partition["leader"] for partition in json.loads(status)["partitions"]]
 
     load = ("--secs", "7200", "--warmup-secs", "1", "--records", "1000", "--batch-size", "8", "--tasks", "1")
     faults = ("--event", f"0 cut {cut}", "--event", "0 slow 2 1000000")
-    # No port is 10,000 higher, so each server takes any free port for its peers.
-    cluster = ("--replicas", "3", "--server-args", "--partitions 4 --dead-secs 3600 -port 60000")
+    cluster = ("--replicas", "3", "--server-args", f"--partitions 4 --dead-secs 3600 -port {HIGH_PORT}")
     with real.running(*cluster, *load, *faults, until="measuring for") as launcher:
         begin = json.loads((real.latest / "cluster-begin.json").read_text())
         assert 1 in [partition["leader"] for partition in begin["partitions"]]
