@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import re
 import subprocess
 import time
@@ -25,6 +26,15 @@ def wait_until(what: str, is_so: Callable[[], object]) -> None:
     while not is_so():
         assert time.monotonic() < end, f"{what} never came"
         time.sleep(0.05)
+
+
+def exclusive_address() -> str:
+    """Port 0 of a random loopback IP, for a server that restarts at the same address.
+
+    On 127.0.0.1, another test or an outgoing connection could take the port while the server is down.
+    """
+    octets = (str(random.randint(1, 254)) for _ in range(3))
+    return f"127.{'.'.join(octets)}:0"
 
 
 def catch_up_writes_max(partitions: int) -> int:

@@ -28,7 +28,7 @@ CHECKOUT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(CHECKOUT))
 
 from confinement import MIB, Confinement, own_control_group  # noqa: E402
-from logged_servers import Server, Servers, catch_up_writes_max, wait_until  # noqa: E402
+from logged_servers import Server, Servers, catch_up_writes_max, exclusive_address, wait_until  # noqa: E402
 
 from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY  # noqa: E402
 from bench.launcher.programs.tools import build  # noqa: E402
@@ -104,7 +104,7 @@ class Trial(ExitStack):
         former = self.servers.get(number)
         if self.is_cluster and not former:
             flags += [f"--join={self.servers[0].host}"] if number else ["--bootstrap", f"--partitions={self.partitions}"]
-        self.servers[number] = self.starter.start(*flags, listen=former.host if former else "127.0.0.1:0", wrapper=place.wrapper())
+        self.servers[number] = self.starter.start(*flags, listen=former.host if former else exclusive_address(), wrapper=place.wrapper())
 
     def _command(self, program: str, *words: object, without: int | None = None) -> list[str]:
         hosts = ",".join(server.host for number, server in self.servers.items() if number != without)

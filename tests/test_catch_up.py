@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from confinement import MIB, Confinement, why_not
-from logged_servers import Server, Servers, catch_up_writes_max, wait_until
+from logged_servers import Server, Servers, catch_up_writes_max, exclusive_address, wait_until
 from support import run
 
 pytestmark = [pytest.mark.full, pytest.mark.loaded_cluster, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
@@ -32,10 +32,10 @@ class Cluster(ExitStack):
         self.partitions = partitions
         self.places = [self.enter_context(Confinement(self.directory / f"disk-{number}", memory_mib, disk_mib)) for number in range(3)]
         for place in self.places:
-            self.members.append(self.start(place, f"--partitions={partitions}"))
+            self.members.append(self.start(place, f"--partitions={partitions}", listen=exclusive_address()))
         self.members[0].wait_for_whole_cluster()
 
-    def start(self, place: Confinement, *flags: str, listen: str = "127.0.0.1:0") -> Server:
+    def start(self, place: Confinement, *flags: str, listen: str) -> Server:
         entry = ("--join", self.members[0].host) if self.members else ("--bootstrap", *flags)
         member = self.servers.start("--cluster", "--sync=none", *entry, "--data-dir", place.data, listen=listen, wrapper=place.wrapper())
         self.callback(member.kill)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from confinement import MIB, Confinement, why_not
-from logged_servers import LONE_MEMBER, Server, Servers, wait_until
+from logged_servers import LONE_MEMBER, Server, Servers, exclusive_address, wait_until
 from support import CHECKOUT, NO_TIME_LIMIT, run
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(why_not() is not None, reason=str(why_not()))]
@@ -60,7 +60,7 @@ def test_upgraded_members_take_writes_and_keep_a_former_limit_only_if_needed(
         places = [stack.enter_context(Confinement(tmp_path / f"disk-{number}", 384, 1400)) for number in range(3)]
         members: list[Server] = []
 
-        def start(starter: Servers, place: Confinement, seed: Server | None, listen: str = "127.0.0.1:0") -> Server:
+        def start(starter: Servers, place: Confinement, seed: Server | None, listen: str) -> Server:
             flags = ["--cluster", "--partitions=1", f"--join={seed.host}" if seed else "--bootstrap"]
             flags += [f"--data-dir={place.data}", "--sync=none"] if has_disks else []
             member = starter.start(*flags, listen=listen, wrapper=place.wrapper())
@@ -68,7 +68,7 @@ def test_upgraded_members_take_writes_and_keep_a_former_limit_only_if_needed(
             return member
 
         for place in places:
-            members.append(start(old_servers, place, members[0] if members else None))
+            members.append(start(old_servers, place, members[0] if members else None, exclusive_address()))
         members[0].wait_for_whole_cluster()
         write(members[0], record_mib)
         for number, place in enumerate(places):
@@ -123,7 +123,7 @@ def test_a_server_says_at_its_start_that_the_disk_is_too_small(servers: Servers,
 def test_a_member_warns_at_its_start_if_the_disk_has_no_room_for_a_snapshot(servers: Servers, old_servers: Servers, tmp_path: Path) -> None:
     with Confinement(tmp_path / "disk", 2048, 512) as place, ExitStack() as stack:
         flags = (*LONE_MEMBER, "--sync=none", "--data-dir", place.data)
-        old = old_servers.start(*flags)
+        old = old_servers.start(*flags, listen=exclusive_address())
         stack.callback(old.kill)
         old.wait_for_whole_cluster()
         run("batchkv-client", "--hosts", old.host, "--workload=C", "--records=2600", f"--value-bytes={VALUE_BYTES}", "--operations=1", *NO_TIME_LIMIT)
