@@ -31,7 +31,7 @@ LOAD = ("--workload", "A", "--records", "8", "--rate", "200", "--warmup-secs", "
 
 
 def has_stale_member(run: Path) -> bool:
-    """In an election the load's own gets can be stale too. The printed text may then show `not-linearizable` instead."""
+    """Whether the summary has the readers' finding. The printed text may lack it, if the load's own gets were stale too."""
     findings = json.loads((run / "summary.json").read_text())["findings"]
     return any(it["rule"] == "stale-members" and it["reason"].startswith("A member must refuse a get") for it in findings)
 
@@ -213,3 +213,4 @@ def test_members_are_cut_over_ssh(
     done = real.run("--store", str(store), *LOAD, "--secs", "12", "--event", "1s cut leader|rest 10s")
     assert done.returncode == code and "event       1s cut" in done.stdout, done.stdout + done.stderr
     assert has_stale_member(real.latest) == bool(variant)
+    assert ("verdict     INVALID" in done.stdout) == bool(variant), done.stdout

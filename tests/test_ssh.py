@@ -27,8 +27,8 @@ from bench.launcher.machines.preflight import claim, local_ports
 SSHD = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
 MANIFEST = CHECKOUT / "bench" / "launcher" / "tests" / "data" / "geni-get.json"
 PRIVILEGE_SEPARATION = Path("/run/sshd")
-# No port is 10,000 higher, so a server with this port takes any free port for its peers.
-# A new namespace gives the ports 32768 to 60999 to outgoing connections, so the launcher's ssh cannot take this one.
+# The default port for peers is 10,000 higher. That exceeds 65535 here, so each server takes any free port for its peers.
+# A new network namespace gives the ports 32768 to 60999 to outgoing connections, so the launcher's ssh cannot take this one.
 HIGH_PORT = 62000
 
 

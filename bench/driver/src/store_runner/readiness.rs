@@ -154,6 +154,8 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::thread;
 
+    use batchkv_fakes::server::held_port;
+
     use super::*;
 
     fn answer_after(pause: Duration, mut stream: TcpStream) -> io::Result<()> {
@@ -185,8 +187,9 @@ mod tests {
     #[ignore = "full tier"]
     async fn later_probes_do_not_hide_that_a_store_serves_only_its_first_connection() {
         for closes_its_port in [false, true] {
-            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            let address = format!("redis://{}", listener.local_addr().unwrap());
+            let (_held, endpoint) = held_port();
+            let listener = TcpListener::bind(endpoint).unwrap();
+            let address = format!("redis://{endpoint}");
             let _open_port = (!closes_its_port).then(|| listener.try_clone().unwrap());
             thread::spawn(move || {
                 let (stream, _) = listener.accept()?;

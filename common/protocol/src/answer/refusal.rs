@@ -22,8 +22,8 @@ pub enum Refusal {
     /// The partition has no leader at the moment.
     #[error("the partition has no leader at the moment")]
     NoLeader,
-    /// The partition cannot take the group yet. For example, it has reached its limit of waiting groups or of remembered answers,
-    /// or its leader cannot tell whether all replicas have memory for the group.
+    /// The partition cannot take the group yet. For example, it has reached its limit of waiting groups or of remembered answers.
+    /// A leader also answers this if it cannot tell whether all replicas have memory for the group.
     #[error("the partition is busy: try again when groups have been answered")]
     Busy,
     /// The leader changed before the group was committed, so it may still take effect. A group with a sequence can be resent.

@@ -5,8 +5,8 @@
 //! announcement thus gives a *ceiling*: this server's live bytes at which the other one is full.
 //!
 //! That estimate is too low on a server that lags: the announced room already counts the puts that this server has yet to apply.
-//! So a put that fits the announcement but not the estimate is refused as busy. The client resends it until announcements decide.
-//! For a server without a recent usable announcement, the estimate is final.
+//! So a put that fits the announcement but not the estimate is refused as busy. The client resends it until the two agree.
+//! If the other server has not announced its room recently, the estimate is final.
 //!
 //! A server that receives snapshots gains records that the others already have. It then takes their announced room as it is.
 //! While it holds a partition twice, its own room counts for nobody, and the others keep its earlier ceiling.
@@ -252,7 +252,7 @@ impl<E: Engine> Room<E> {
     }
 
     /// Whether the puts among `operations` fit this server's free memory, and the free memory that the other voters last announced.
-    /// For a voter without a recent usable announcement, this server's estimate decides.
+    /// If a voter has not announced its free memory recently, this server's estimate decides.
     #[must_use]
     pub fn fits_announced_memory<'a>(
         &self,

@@ -16,7 +16,7 @@ use crate::stats::CloseReason;
 
 /// Capacity for requests: one full frame and the next.
 const INPUT_BYTES: usize = 2 * REQUEST_FRAME_BYTES;
-/// While the budget allows large steps, a full input grows up to this capacity.
+/// While the budget allows large steps, a full input buffer grows up to this capacity.
 /// A load of puts then needs fewer writes of answers.
 const LARGE_STEP_INPUT_BYTES: usize = 8 * REQUEST_FRAME_BYTES;
 /// The capacity to which the input of a pipeline grows while reads fill it.
