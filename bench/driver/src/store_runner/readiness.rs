@@ -154,8 +154,6 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
     use std::thread;
 
-    use batchkv_fakes::server::held_port;
-
     use super::*;
 
     fn answer_after(pause: Duration, mut stream: TcpStream) -> io::Result<()> {
@@ -187,9 +185,9 @@ mod tests {
     #[ignore = "full tier"]
     async fn later_probes_do_not_hide_that_a_store_serves_only_its_first_connection() {
         for closes_its_port in [false, true] {
-            let (_held, endpoint) = held_port();
-            let listener = TcpListener::bind(endpoint).unwrap();
-            let address = format!("redis://{endpoint}");
+            // On 127.0.0.1, another test could listen on the port after this one has closed it.
+            let listener = TcpListener::bind("127.83.71.8:0").unwrap();
+            let address = format!("redis://{}", listener.local_addr().unwrap());
             let _open_port = (!closes_its_port).then(|| listener.try_clone().unwrap());
             thread::spawn(move || {
                 let (stream, _) = listener.accept()?;
