@@ -140,7 +140,7 @@ def until_taken(address: str, value: str) -> None:
 
 
 ALONE = ("--listen", "127.0.0.1:0")
-MEMBER = ("--cluster", "--listen", "127.83.71.7:8383")
+MEMBER = ("--cluster", "--listen", "127.83.72.1:8383")
 
 
 @pytest.mark.parametrize(

@@ -186,7 +186,7 @@ mod tests {
     async fn later_probes_do_not_hide_that_a_store_serves_only_its_first_connection() {
         for closes_its_port in [false, true] {
             // On 127.0.0.1, another test could listen on the port after this one has closed it.
-            let listener = TcpListener::bind("127.83.71.8:0").unwrap();
+            let listener = TcpListener::bind("127.83.72.2:0").unwrap();
             let address = format!("redis://{}", listener.local_addr().unwrap());
             let _open_port = (!closes_its_port).then(|| listener.try_clone().unwrap());
             thread::spawn(move || {
