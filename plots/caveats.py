@@ -32,6 +32,7 @@ CLAUSES = {
     "clock-set": "a client's system clock was changed",
     "clients-limit": "the client limited the throughput",
     "shared-machine": "clients and servers shared a machine",
+    "bridge": "rates and latencies include a bridge",
     "conflicts": "over 5 % of the compare-and-sets met a conflict",
     "repeated-answers": "each answer sent a repeated value only once",
 }

@@ -23,7 +23,10 @@ PLACEMENTS = {
 # Only for scripts that import it.
 CPU_FULL = older_programs.CPU_FULL
 CLIENT_LIMIT = "its client"
+BRIDGE_LIMIT = "its bridge"
 EITHER_LIMIT = "its client or the store"
+# Begins the address of a store behind bridges. The addresses of its servers follow, with commas.
+BRIDGE_SCHEME = "bridge://"
 # By the kind of a summary's bottleneck.
 LIMITS = {
     "offered-rate": "the offered rate",
@@ -84,6 +87,18 @@ def server_cpu(summary: Summary) -> list[ServerCpu]:
     ]
 
 
+def bridged_servers(summary: Summary) -> list[str]:
+    """The addresses of the servers behind the clients' bridges; empty in a run without bridges."""
+    hosts = summary.get("flags", {}).get("hosts", "")
+    return hosts.removeprefix(BRIDGE_SCHEME).split(",") if hosts.startswith(BRIDGE_SCHEME) else []
+
+
+def bridge_cores(summary: Summary, node: str | None = None) -> float:
+    """The CPU time per second of all bridges, or of this node's."""
+    bridges = [each for each in summary.get("bridge_cpu", ()) if node in (None, each["node"])]
+    return sum(each["user_cores"] + each["system_cores"] for each in bridges)
+
+
 def of(summary: Summary) -> dict:
     """The summary's `deployment`; empty in results of older programs."""
     return summary.get("deployment") or {}
@@ -112,6 +127,8 @@ def bottleneck(summary: Summary) -> str:
 def limit(summary: Summary) -> str:
     """The bottleneck in a few words, for a row of a comparison."""
     found = summary.get("bottleneck") or {}
+    if found.get("kind") == "bridge-cpu":
+        return BRIDGE_LIMIT
     client_limits = found.get("client_limits") or older_programs.client_limits(summary)
     return {"yes": CLIENT_LIMIT, "maybe": EITHER_LIMIT}.get(
         client_limits, LIMITS.get(found.get("kind", ""), "not known")
@@ -124,7 +141,9 @@ def common_limit(summaries: Sequence[Summary]) -> str:
 
 
 def client_notice(name: str, summaries: Sequence[Summary]) -> str | None:
-    """A warning without a full stop, if the client may have held this store back."""
+    """A warning without a full stop, if the client or its bridge may have held this store back."""
+    if common_limit(summaries) == BRIDGE_LIMIT:
+        return f"{name} was limited by its bridge: make the bridge faster, or use more clients"
     verb = {CLIENT_LIMIT: "was", EITHER_LIMIT: "may have been"}.get(common_limit(summaries))
     return f"{name} {verb} limited by its client: give the client more cores and --threads" if verb else None
 
@@ -144,7 +163,7 @@ def counts(summary: Summary) -> dict[str, int]:
     """The servers and the clients that ran; empty if the summary does not name them."""
     if "per_server" not in summary or "clients" not in summary:
         return {}
-    return {"servers": len(summary["per_server"]), "clients": summary["clients"]}
+    return {"servers": len(bridged_servers(summary) or summary["per_server"]), "clients": summary["clients"]}
 
 
 def split(summary: Summary) -> str:

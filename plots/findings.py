@@ -309,7 +309,9 @@ def others_cores(summary: Summary) -> float:
     for program in summary.get("nodes", ()) if secs else ():
         machines.setdefault("" if is_one_machine else program["name"], []).append(program["usage"])
     taken = [
-        max(map(deployment.busy_cores, usages)) - sum(usage["process_cpu_secs"] / secs for usage in usages)
-        for usages in machines.values()
+        max(map(deployment.busy_cores, usages))
+        - sum(usage["process_cpu_secs"] / secs for usage in usages)
+        - deployment.bridge_cores(summary, node or None)
+        for node, usages in machines.items()
     ]
     return max(taken, default=0.0)

@@ -93,7 +93,7 @@ def _headline(summary: Summary) -> str:
 
 def _byline(directory: Path, summary: Summary) -> str:
     members = summary.get("store", {}).get(MEMBERS)
-    servers = many(int(members), "member") if members else many(len(summary["per_server"]), "server")
+    servers = many(int(members), "member") if members else many(deployment.counts(summary)["servers"], "server")
     counts = f"{servers}, {many(summary['clients'], 'client')}"
     if deployment.of(summary).get("colocated"):
         counts += ", colocated"
@@ -120,7 +120,7 @@ def _result(summary: Summary) -> str:
 
 
 def store_sentences(summary: Summary) -> list[str]:
-    """The CPU time of the busiest server, and whether more connections would help. An INVALID run shows neither."""
+    """The CPU time of the busiest server and of the bridges, and whether more connections would help. An INVALID run has none."""
     if summary["verdict"] == "INVALID":
         return []
     said = []
@@ -131,6 +131,11 @@ def store_sentences(summary: Summary) -> list[str]:
         if server.busiest_thread_share is not None:
             text += f" Its busiest thread, {server.busiest_thread}, was {percent(server.busiest_thread_share, 0)} busy."
         said.append(text)
+    if summary.get("bridge_cpu"):
+        said.append(
+            f"The clients reached the store through bridges, which used {deployment.bridge_cores(summary):.2f} cores. "
+            "All latencies include the bridge. Each server's rate is not known."
+        )
     if advice := summary.get("connection_advice"):
         said.append(f"Connections: {advice['text']}.")
     return said
@@ -265,9 +270,12 @@ def usage_figures(summary: Summary) -> list[Figure]:
         usage = program["usage"]
         cores[program["role"]] += deployment.process_cores(usage, summary)
         mebibytes[program["role"]] += usage["process_memory_bytes"] / 2**20
+    if summary.get("bridge_cpu"):
+        cores["bridge"] = deployment.bridge_cores(summary)
     made = [_role_figure("CPU", cores, 2, "cores"), _role_figure("Memory", mebibytes, 0, "MiB")] if cores else []
     if moved := network(summary):
-        made.append(Figure("Network", moved.rate, f"all clients, both directions; {moved.detail}"))
+        peers = " to their bridges" if deployment.bridged_servers(summary) else ""
+        made.append(Figure("Network", moved.rate, f"all clients{peers}, both directions; {moved.detail}"))
     return made
 
 
@@ -276,9 +284,8 @@ def _role_figure(name: str, by_role: dict[str, float], decimals: int, unit: str)
     texts = {role: f"{amount:,.{decimals}f} {unit}" for role, amount in by_role.items()}
     if "server" not in texts:
         return Figure(f"Clients' {name.replace('Memory', 'memory')}", texts["client"], "the store was not observed")
-    return Figure(
-        name, texts["server"], "of the servers" + (f"; clients {texts['client']}" if "client" in texts else "")
-    )
+    others = [f"{role}s {texts[role]}" for role in ("client", "bridge") if role in texts]
+    return Figure(name, texts["server"], "; ".join(["of the servers", *others]))
 
 
 def images(

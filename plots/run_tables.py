@@ -13,7 +13,7 @@ LATENCIES = {name: name for name in ("mean", "p50", "p95", "p99")} | {"p999": "p
 
 def results(summary: Summary) -> list[Table]:
     tables = [_latency_table(summary), _nodes_table(summary), _servers_table(summary), _server_cpu_table(summary)]
-    return page.filled(tables)
+    return page.filled([*tables, _bridge_cpu_table(summary)])
 
 
 def details(summary: Summary) -> list[Table]:
@@ -158,6 +158,33 @@ def _server_cpu_table(summary: Summary) -> Table:
             Column("busy", "%", "number"),
         ],
         rows=[row(server) for server in deployment.server_cpu(summary)],
+    )
+
+
+def _bridge_cpu_table(summary: Summary) -> Table:
+    def row(bridge: dict) -> list[Cell]:
+        busiest = min(1, bridge["busiest_thread_cores"])
+        return [
+            Cell(bridge["node"], bridge["node"], "word"),
+            page.number(f"{bridge['user_cores']:.2f}", bridge["user_cores"]),
+            page.number(f"{bridge['system_cores']:.2f}", bridge["system_cores"]),
+            page.number(f"{bridge['cpu_ns_per_op']:,.0f}", bridge["cpu_ns_per_op"]),
+            page.number(f"{busiest * 100:.0f}", busiest),
+        ]
+
+    return Table(
+        key="bridge-cpu",
+        title="CPU time of the bridges",
+        note="Averages over the measured window. The figures of clients and servers leave this time out. "
+        "A server's CPU time per operation is divided by the operations of all servers.",
+        columns=[
+            Column("node"),
+            Column("user", "cores", "number"),
+            Column("system", "cores", "number"),
+            Column("CPU", "ns/op", "number"),
+            Column("busiest thread", "%", "number"),
+        ],
+        rows=[row(bridge) for bridge in summary.get("bridge_cpu", ())],
     )
 
 

@@ -34,6 +34,7 @@ class Summary(TypedDict, total=False):
     connection_advice: dict[str, Any]
     busiest_threads: list[dict[str, Any]]
     server_cpu: list[dict[str, Any]]
+    bridge_cpu: list[dict[str, Any]]
     flags: dict[str, str]
     workload: dict[str, str]
     commit: str

@@ -28,7 +28,7 @@ Commands, each with its own --help:
   study    many runs over a grid of settings, with a report
   check    looks for bugs in your own store
   report   draws the report of a run or of a study again
-  example  writes a small store in Go, as a start for your own
+  example  writes a small store in Go, or one with a bridge, as a start for your own
 
 Flags:
   -h, --help     this text
@@ -51,16 +51,24 @@ The default is logs/latest.
 Examples:
   batchkv report logs/latest
   batchkv report studies/course"""
-EXAMPLE = Path("examples/go-store")
-EXAMPLE_USAGE = f"""\
-Usage: batchkv example
+# The first is the default.
+EXAMPLES = ("go-store", "go-bridge")
+EXAMPLE_USAGE = """\
+Usage: batchkv example [NAME]
 
-Writes a small server in Go and its description into {EXAMPLE}.
+Writes a small store in Go and its description into examples/NAME.
+
+Names:
+  go-store   a server that answers Redis' GET and SET; the default
+  go-bridge  a server with a protocol of its own, and a bridge to it
 
 Examples:
   batchkv example
-  go build -o {EXAMPLE}/server {EXAMPLE}/main.go
-  batchkv run --store {EXAMPLE}/store.toml"""
+  go build -o examples/go-store/server examples/go-store/main.go
+  batchkv run --store examples/go-store/store.toml
+  batchkv example go-bridge
+  env -C examples/go-bridge go build -o bin/ ./...
+  batchkv run --store examples/go-bridge/store.toml"""
 # Only after these flags can # be a value; the two scripts have the same list.
 TAKES_ANY_TEXT = re.compile(r"-(key-prefix|name|logs|studies|data-dir)$")
 
@@ -122,12 +130,14 @@ def example(argv: list[str]) -> int:
     if "-h" in argv or "--help" in argv:
         say(EXAMPLE_USAGE)
         return 0
-    if argv:
-        raise UsageError(f"example takes no arguments, but got {' '.join(argv)!r}")
-    if EXAMPLE.exists():
-        raise UsageError(f"{EXAMPLE} exists already: move it away, or use another directory")
-    shutil.copytree(installation.SOURCES / "go_store", EXAMPLE, copy_function=shutil.copyfile)
-    say(f"wrote {EXAMPLE}; `batchkv example --help` shows how to build and measure it")
+    name = " ".join(argv) or EXAMPLES[0]
+    if name not in EXAMPLES:
+        raise UsageError(f"unknown example {name!r}; choose one of {', '.join(EXAMPLES)}")
+    copy = Path("examples", name)
+    if copy.exists():
+        raise UsageError(f"{copy} exists already: move it away, or use another directory")
+    shutil.copytree(installation.SOURCES / name.replace("-", "_"), copy, copy_function=shutil.copyfile)
+    say(f"wrote {copy}; `batchkv example --help` shows how to build and measure it")
     return 0
 
 

@@ -27,6 +27,7 @@ from bench.launcher.machines.site import Site
 from bench.launcher.programs import queries
 from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.supervision.program import Program
+from bench.launcher.supervision.supervisor import NodeFailed
 
 
 @dataclass(frozen=True)
@@ -132,6 +133,14 @@ class Deployment(ABC):
     def sentinels(self, sites: list[Site], hosts: Sequence[str]) -> tuple[Program, ...]:
         return ()
 
+    def bridges(self, sites: list[Site], hosts: Sequence[str]) -> tuple[Program, ...]:
+        """The programs through which the clients reach the servers. `sites` are those of all nodes, servers first."""
+        return ()
+
+    def own_client_flags(self, site: Site) -> list[str]:
+        """The flags that only the client of this site gets."""
+        return []
+
     def client_flags(self, sites: list[Site], hosts: Sequence[str]) -> list[str]:
         """The flags that lead a client to the servers that run from the start."""
         return self.address_flags(hosts)
@@ -168,11 +177,15 @@ class Deployment(ABC):
         """The clients' flags that are known only when the servers run."""
         return []
 
+    def stop_bridges(self, servers: Servers, failures: list[NodeFailed]) -> list[NodeFailed]:
+        """Runs after the clients have ended. Returns the failures of bridges that are not yet among `failures`."""
+        return []
+
     def before_stop(self, servers: Servers, has_failures: bool) -> None:  # noqa: B027 (most servers just stop)
         """Runs after the clients have ended, and before the servers get SIGTERM."""
 
     def advice(self, programs: Path, failure: str) -> Iterator[str]:
-        """Causes that may explain this failure of a server."""
+        """Causes that may explain this failure of a server or bridge."""
         return iter(())
 
     @property

@@ -135,6 +135,11 @@ class DescribedStore(Deployment):
     def description_of(self, index: int) -> StoreDescription:
         return self.store
 
+    @property
+    def only_listens(self) -> bool:
+        """Whether an open port is the runner's only sign that a server is ready."""
+        return self.has_members and self.config.takes_faults
+
     def server(self, sites: list[Site], hosts: Sequence[str], index: int, restarts: int = 0) -> Program:
         """--server-args follow the store's command, except that --threads sets that placeholder."""
         site = sites[index]
@@ -142,7 +147,7 @@ class DescribedStore(Deployment):
         given = [word.replace(RESULTS_PLACEHOLDER, site.store_results) for word in self.config.server_args]
         command = [*site.wrapper, site.binary, "run-store", *self.address_flags([hosts[index]])]
         command += ["--ready-secs", str(store.ready_secs), "--scratch", site.store_directory]
-        command += ["--member"] if self.has_members and self.config.takes_faults else []
+        command += ["--only-listens"] if self.only_listens else []
         command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv"]
         command += ["--", *store.words(self.placeholders(sites, hosts, index))]
         command += without_flags(given, ["--threads"]) if store.uses("threads") else given
@@ -176,6 +181,9 @@ class DescribedStore(Deployment):
             _check_preloaded(node, servers.record.run_dir / f"kvsserver-{node.name}.log")
 
     def late_client_flags(self, servers: Servers) -> list[str]:
+        return self.memory_flags(servers)
+
+    def memory_flags(self, servers: Servers) -> list[str]:
         """The memory of the servers' nodes, by which a client judges whether the records can fit."""
         sizes = [servers.record.hardware.get(node.name, {}).get("memory_bytes") for node in self.shards(servers)]
         return [STORE_MEMORY, ",".join(map(str, sizes))] if self.config.takes_store_memory and all(sizes) else []
@@ -185,7 +193,7 @@ class DescribedStore(Deployment):
         return servers.nodes
 
     def before_stop(self, servers: Servers, has_failures: bool) -> None:
-        for node in filter(servers.supervisor.is_ready, servers.nodes) if has_failures else ():
+        for node in filter(servers.supervisor.is_ready, servers.nodes) if has_failures and not self.only_listens else ():
             with suppress(LaunchError):  # it has just ended
                 servers.supervisor.signal(node, STORE_CHECK)
 

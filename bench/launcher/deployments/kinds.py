@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bench.launcher.command_line.arguments import Config
+from bench.launcher.deployments.bridged_store import BridgedMembers, BridgedStore
 from bench.launcher.deployments.cluster import BatchkvCluster
 from bench.launcher.deployments.deployment import Deployment
 from bench.launcher.deployments.described_store import DescribedStore
@@ -12,7 +13,7 @@ from bench.launcher.deployments.single_servers import SingleServers
 
 # The first that fits is taken, so a special kind precedes a general one.
 KINDS: tuple[type[Deployment], ...] = (
-    RunningStore, RespCluster, ReplicatedStore, DescribedStore, BatchkvCluster, SingleServers,
+    RunningStore, BridgedMembers, BridgedStore, RespCluster, ReplicatedStore, DescribedStore, BatchkvCluster, SingleServers,
 )  # fmt: skip
 
 

@@ -97,7 +97,7 @@ class ReplicatedStore(DescribedStore):
 
     def late_client_flags(self, servers: Servers) -> list[str]:
         first = int(str((servers.record.store or {}).get(FIRST_LEADER, 0)))
-        return [*self.leader_flags(servers, first), *super().late_client_flags(servers)]
+        return [*self.leader_flags(servers, first), *self.memory_flags(servers)]
 
     def shards(self, servers: Servers) -> list[Node]:
         return servers.nodes[:1]

@@ -32,11 +32,17 @@ class Servers:
     def nodes(self) -> list[Node]:
         return [program.node for program in self.plan.servers]
 
+    def shell_of(self, node: Node) -> Shell:
+        return next(shell for shell in self.shells if shell.node.index == node.index)
+
+    def site_of(self, node: Node) -> Site:
+        return self.sites[self.shells.index(self.shell_of(node))]
+
     def start(self, program: Program) -> None:
-        self.supervisor.start(next(shell for shell in self.shells if shell.node.index == program.node.index), program)
+        self.supervisor.start(self.shell_of(program.node), program)
 
     def start_and_await(self, programs: Sequence[Program], more_secs: int = 0) -> None:
-        """Starts servers together, and returns when all are ready. Raises a NodeFailed."""
+        """Starts servers or bridges together, and returns when all are ready. Raises a NodeFailed."""
         for program in programs:
             self.start(program)
         await_ready(self.supervisor, [program.node for program in programs], more_secs)

@@ -46,7 +46,7 @@ class Node:
     """The role of one program in the run. `index` counts over all nodes, servers first."""
 
     index: int
-    role: str  # "server", "client" or "sentinel"
+    role: str  # "server", "client", "sentinel" or "bridge"
     host: Host | None  # None: this machine, without ssh
     beside: int | None = None  # with --colocate, for a client: the number of the machine, which servers have by their index
 

@@ -21,6 +21,7 @@ class Site:
     boot_id: int = 0  # shared by the nodes of one kernel; 0: unknown
     store_directory: str = ""  # on that machine, with another store's `files` and `data`
     peer_port: int | None = None  # a second port for that store
+    bridge_port: int | None = None  # of the bridge beside a client, on that machine's loopback address
     store_results: str = ""  # on that machine, for that store's own result files
     memory_mib: int | None = None  # the memory that a known store may use on that machine
     open_files: int | None = None  # the limit of open files for a known store on that machine

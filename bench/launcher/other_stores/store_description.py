@@ -19,10 +19,11 @@ from bench.launcher.common.errors import UsageError
 from bench.launcher.other_stores import command_text
 
 PROTOCOLS = ("redis", "memcached", "etcd")
-KEYS = ("name", "protocol", "command", "files", "options", "ready-secs", "members", "durable", "stale-reads")
+KEYS = ("name", "protocol", "command", "bridge", "files", "options", "ready-secs", "members", "durable", "stale-reads")
 PLACEHOLDERS = ("address", "port", "host", "peer", "peer_host", "dir", "results", "threads", "index")
 # Only a description with `members` has these.
 MEMBER_PLACEHOLDERS = ("peers", "hosts")
+BRIDGE_PLACEHOLDERS = ("address", "port", "host", "hosts", "index")
 MEMBERS_MAX = 99
 READY_SECS_DEFAULT = 30
 READY_SECS_MAX = 3600
@@ -55,21 +56,28 @@ class StoreDescription:
     threads_max: int | None = None  # of the default of {threads}
     is_durable: bool = False  # whether acknowledged writes outlast a kill of all servers
     allows_stale_reads: bool = False  # whether a member may answer a get with an old value
+    bridge: tuple[str, ...] = ()  # the command beside each client, which speaks `protocol` in place of the servers
 
     def uses(self, *names: str) -> bool:
         return any(name in names for name in placeholders(self.command))
 
     def words(self, values: Mapping[str, object]) -> list[str]:
-        """The command for one server. A value never becomes several words."""
-        return [_PLACEHOLDER.sub(lambda found: found[1] or str(values[found[2]]), word) for word in self.command]
+        """The command for one server."""
+        return filled(self.command, values)
+
+
+def filled(command: Sequence[str], values: Mapping[str, object]) -> list[str]:
+    """Replaces the placeholders. A value never becomes several words."""
+    return [_PLACEHOLDER.sub(lambda found: found[1] or str(values[found[2]]), word) for word in command]
 
 
 def read(path: Path) -> StoreDescription:
-    """Adds the files that the command names; raises a UsageError."""
+    """Adds the files that the commands name; raises a UsageError."""
     table = config_file.load("--store", path)
     try:
         store = parse(table, path.absolute())
-        named = command_text.named_files(store.command, path.parent, table.get("files", []))
+        listed = table.get("files", [])
+        named = [name for words in (store.command, store.bridge) for name in command_text.named_files(words, path.parent, listed)]
     except UsageError as error:
         raise UsageError(f"--store {path}: {error}") from None
     return replace(store, files=tuple(dict.fromkeys([*store.files, *named])))
@@ -88,7 +96,8 @@ def parse(table: dict[str, Any], path: Path) -> StoreDescription:
     if type(ready_secs) is not int or not 1 <= ready_secs <= READY_SECS_MAX:
         raise UsageError(f"ready-secs is {ready_secs!r}; allowed are whole seconds from 1 to {READY_SECS_MAX}")
     command = _command(table.get("command"))
-    files = _files(table.get("files", []), command)
+    bridge = _bridge(table["bridge"]) if "bridge" in table else ()
+    files = _files(table.get("files", []), command, bridge)
     options = _options(table.get("options", []))
     return StoreDescription(
         name,
@@ -101,6 +110,7 @@ def parse(table: dict[str, Any], path: Path) -> StoreDescription:
         replication=_replication(table, command),
         is_durable=_switch(table, "durable"),
         allows_stale_reads=_switch(table, "stale-reads"),
+        bridge=bridge,
     )
 
 
@@ -130,29 +140,42 @@ def _options(listed: object) -> tuple[str, ...]:
 
 
 def _command(value: object) -> tuple[str, ...]:
-    words = command_text.split(value) if isinstance(value, str) else value
-    if not words or not isinstance(words, list) or not all(isinstance(word, str) for word in words):
-        raise UsageError(f'command is {value or "missing"}; allowed are a text like "./server -listen {{host}}", and a list of texts')
-    used = placeholders(words)
-    known = (*PLACEHOLDERS, *MEMBER_PLACEHOLDERS)
-    if unknown := [name for name in used if name not in known]:
-        allowed = ", ".join(f"{{{name}}}" for name in known)
-        raise UsageError(f"{{{unknown[0]}}} is no placeholder; allowed are {allowed}. Double the braces for plain text")
-    if not {"port", "host", "hosts"} & set(used):
+    words = _words("command", value, "./server -listen {host}", (*PLACEHOLDERS, *MEMBER_PLACEHOLDERS))
+    if not {"port", "host", "hosts"} & set(placeholders(words)):
         raise UsageError("the command must tell the server where to listen: add {host}, or {address} and {port}")
     return tuple(command_text.executable(words))
+
+
+def _bridge(value: object) -> tuple[str, ...]:
+    words = _words("bridge", value, "./bridge -listen {host} -servers {hosts}", BRIDGE_PLACEHOLDERS)
+    used = placeholders(words)
+    if "port" not in used and "host" not in used:
+        raise UsageError("the bridge must be told where to listen: add {host}, or {address} and {port}")
+    if "hosts" not in used:
+        raise UsageError("the bridge must be told the servers' addresses: add {hosts}")
+    return tuple(command_text.executable(words))
+
+
+def _words(key: str, value: object, example: str, known: Sequence[str]) -> list[str]:
+    """The words of the command under this key, whose placeholders must be among the `known` ones."""
+    words = command_text.split(value) if isinstance(value, str) else value
+    if not words or not isinstance(words, list) or not all(isinstance(word, str) for word in words):
+        raise UsageError(f'{key} is {value or "missing"}; allowed are a text like "{example}", and a list of texts')
+    if unknown := [name for name in placeholders(words) if name not in known]:
+        allowed = ", ".join(f"{{{name}}}" for name in known)
+        raise UsageError(f"{{{unknown[0]}}} is no placeholder of the {key}; allowed are {allowed}. Double the braces for plain text")
+    return words
 
 
 def placeholders(words: Sequence[str]) -> list[str]:
     return [name for word in words for _, name in _PLACEHOLDER.findall(word) if name]
 
 
-def _files(listed: object, command: Sequence[str]) -> tuple[str, ...]:
+def _files(listed: object, *commands: Sequence[str]) -> tuple[str, ...]:
     """A program with a relative path is one of the files."""
     if not isinstance(listed, list) or not all(isinstance(name, str) and name for name in listed):
         raise UsageError(f'files is {listed!r}; allowed is a list like ["server.py", "lib"]')
-    program = command_text.program(command)
-    own = [program] if "/" in program and not program.startswith("/") else []
+    own = [program for program in map(command_text.program, commands) if "/" in program and not program.startswith("/")]
     names = [str(PurePosixPath(name)) for name in (*own, *listed)]
     for name in names:
         command_text.check_inside(name)

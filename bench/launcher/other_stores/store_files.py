@@ -1,4 +1,4 @@
-"""Gives each server of another store its own copy of the store's files, also on this machine, and removes the copies afterwards."""
+"""Gives each server and bridge of another store its own copy of the store's files, also on this machine, and removes the copies afterwards."""
 
 from __future__ import annotations
 
@@ -74,8 +74,8 @@ def _tree(top: Path, home: Path) -> Iterator[Path]:
 
 
 def digest(store: StoreDescription, programs: Path) -> str:
-    """Identifies the command, the options and the content of the files."""
-    hashed = hashlib.sha256((repr(store.command) + ",".join(store.options)).encode())
+    """Identifies the commands, the options and the content of the files."""
+    hashed = hashlib.sha256((repr(store.command + store.bridge) + ",".join(store.options)).encode())
     for name, path in sorted(paths(store, programs).items()):
         if path.is_file():
             hashed.update(os.fsencode(name) + hashlib.sha256(path.read_bytes()).digest())
@@ -99,7 +99,7 @@ def _directory_cure(store: StoreDescription) -> str:
 
 
 def advice(store: StoreDescription, programs: Path, failure: str) -> Iterator[str]:
-    """Causes in the store's files or code that may explain this failure of a server."""
+    """Causes in the store's files or code that may explain this failure of a server or bridge."""
     if "no space left on device" in failure.lower():
         yield f"the store's directory is full. {_directory_cure(store)}"
     if "fatal error: concurrent map" in failure:
@@ -107,7 +107,7 @@ def advice(store: StoreDescription, programs: Path, failure: str) -> Iterator[st
     if store.directory and _MISSING_FILE.search(failure):
         copied = f"only {', '.join(store.files)}" if store.files else "no file"
         yield (
-            f"the server runs in its own directory, which got {copied} from {store.directory}. If it needs more from "
+            f"the program runs in its own directory, which got {copied} from {store.directory}. If it needs more from "
             'there, add that to the description, like files = ["lib", "util.py"]; install other packages on the nodes'
         )
     for name in store.files:
@@ -127,7 +127,7 @@ def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites
     # The password is for other stores: these have none.
     sites = [replace(site, wrapper=(*site.wrapper, "env", "-u", "REDISCLI_AUTH")) for site in sites]
     site_of = dict(zip(shells, sites))
-    servers = [shell for shell in shells if shell.node.role == "server"]
+    with_files = [shell for shell in shells if shell.node.role == "server" or store.bridge]
     archive = _archive(paths(store, programs))
     scratch = f"{_parent(store)}/batchkv-store-{secrets.token_hex(8)}"
 
@@ -135,6 +135,8 @@ def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites
         site = replace(site_of[shell], store_directory=preflight.node_scratch(scratch, shell.node))
         with temp_directory.advising(_directory_cure(store)):
             shell.run(scripts.unpack_store(site.store_directory), archive, COPY_SECS)
+        if shell.node.role == "client":
+            return site
         if store.uses("threads"):
             threads = store.threads or site.threads or preflight.cores(shell)
             site = replace(site, threads=min(threads, store.threads_max or threads))
@@ -152,7 +154,7 @@ def provided(store: StoreDescription, programs: Path, shells: list[Shell], sites
         shell.run(scripts.remove_scratch(preflight.node_scratch(scratch, shell.node)))
 
     try:
-        yield [*on_all(servers, provide), *sites[len(servers) :]]
+        yield [*on_all(with_files, provide), *sites[len(with_files) :]]
     finally:
-        for error in filter(None, attempt_on_all(servers, remove, is_cleanup=True)):
+        for error in filter(None, attempt_on_all(with_files, remove, is_cleanup=True)):
             warn(f"files may be left in {scratch}-node*: {error}")

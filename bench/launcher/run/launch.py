@@ -149,11 +149,12 @@ def measure_and_conclude(deployment: Deployment, checks: list[NodeCheck], progra
                 failure.kind = "invalid"
         for message in causes.of_run(without_consequences(record), record.nodes):
             warn(f"FAILED: {message}")
-        if of_servers := [str(failure) for failure in failures_of(record, "server")]:
-            for line in deployment.advice(programs.directory, "\n".join(of_servers)):
+        if of_store := failures_of(record, "server") or failures_of(record, "bridge"):
+            for line in deployment.advice(programs.directory, "\n".join(map(str, of_store))):
                 warn(line)
-        elif any(failure.kind == CONTRACT for failure in failures_of(record, "client")):
+        elif breach := next((it for it in failures_of(record, "client") if it.kind == CONTRACT), None):
             show_end_of_log(run_dir / f"kvsserver-{record.nodes[0].name}.log")
+            show_bridge_log(run_dir / f"kvsbridge-{breach.node.name}.log")
     finally:
         clean_up(shells, scratch, progress)
     code = max((failure.exit_code for failure in record.failures), default=0)
@@ -173,18 +174,29 @@ def show_end_of_log(log: Path) -> None:
         warn("\n    ".join([f"the last lines of {log}:", *lines[-TAIL_LINES:]]))
 
 
+def show_bridge_log(log: Path) -> None:
+    """Does nothing in a run without bridges."""
+    if log.is_file():
+        warn("these replies came from the bridge, so the cause may be in it, in its client library, or in the server")
+        show_end_of_log(log)
+
+
 def failures_of(record: Record, role: str) -> list[NodeFailed]:
     return [failure for failure in record.failures if isinstance(failure, NodeFailed) and failure.node.role == role]
 
 
 def without_consequences(record: Record) -> list[LaunchError]:
-    """The failures to show. It omits a client's if a failed server, a broken contract or the verdict explains it.
+    """The failures to show. It omits a client's if a failed server or bridge, a broken contract or the verdict explains it.
 
-    A broken contract is always shown, because its probe may have ended the server.
+    A failed server also explains a failed bridge. A broken contract is always shown, because its probe may have ended the server.
     """
     clients = failures_of(record, "client")
-    has_cause = bool(failures_of(record, "server")) or any(it.kind == CONTRACT for it in clients)
+    servers = failures_of(record, "server")
+    bridges = failures_of(record, "bridge")
+    has_cause = bool(servers or bridges) or any(it.kind == CONTRACT for it in clients)
     explained = [it for it in clients if it.kind != CONTRACT and (has_cause or it.kind == "invalid")]
+    if servers:
+        explained += bridges
     return [failure for failure in record.failures if failure not in explained]
 
 
@@ -359,6 +371,8 @@ def conclude(deployment: Deployment, client: Path, record: Record) -> int:
             shutil.copy(path, run_dir)
         say(f"the summary is in {run_dir}/kvsclient-{record.nodes[0].name}.log")
     else:
+        # The merge reads the failures of bridges from the record.
+        record.write()
         with status_line.hidden():
             code = results.merge(client, run_dir, *flags.summary_flags(config))
     try:

@@ -28,7 +28,7 @@ def make_plan(deployment: Deployment, sites: list[Site], ports: list[int], barri
     to_servers = [*deployment.client_flags(server_sites, hosts[:founders]), *fault_flags(deployment.config)]
     clients = []
     for index, site in enumerate(client_sites):
-        command = [*site.wrapper, site.binary, *given, *thread_flags(site, given), *to_servers]
+        command = [*site.wrapper, site.binary, *given, *thread_flags(site, given), *to_servers, *deployment.own_client_flags(site)]
         command += ["--client", f"{index}/{len(client_sites)}"]
         if len(client_sites) > 1:
             command += ["--barrier", endpoint(client_sites[0].address, barrier_port)]
@@ -41,4 +41,5 @@ def make_plan(deployment: Deployment, sites: list[Site], ports: list[int], barri
         founders=founders,
         peers=deployment.peers(server_sites),
         sentinels=deployment.sentinels(server_sites, hosts),
+        bridges=deployment.bridges(sites, hosts),
     )

@@ -57,6 +57,7 @@ class Session:
                 self.servers.start(replace(program, command=(*program.command, *late_flags)))
             failures = self._watch()
             self._runner.finish()
+            failures += self.deployment.stop_bridges(self.servers, failures)
             self.deployment.before_stop(self.servers, bool(failures))
             return self._stop_servers(failures)
 
@@ -116,7 +117,7 @@ class Session:
                 continue
             waiting.discard(event.node)
             lines.end(event.node)
-            if not event.as_told and (event.node.role == "server" or event.code != 0):
+            if not event.as_told and (event.node.role in ("server", "bridge") or event.code != 0):
                 failures.append(self._supervisor.ended_badly(event.node, event.code))
                 deadline = min(deadline, time.monotonic() + GRACE_SECS)
         silent = f"did not end within {GRACE_SECS} s after another program failed"

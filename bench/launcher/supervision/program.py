@@ -15,7 +15,7 @@ class Program:
     directory: str
     command: tuple[str, ...]
     restarts: int = 0  # how many programs its node had before in this role
-    runs_store: bool = False  # whether it is `batchkv-client run-store`, which runs another store's server
+    runs_store: bool = False  # whether it is `batchkv-client run-store`, which runs another store's server or bridge
 
     @property
     def store_command(self) -> tuple[str, ...]:
@@ -31,6 +31,7 @@ class Plan:
     founders: int  # servers that run from the start; the others join later
     peers: tuple[str, ...] = ()  # the second address of each member of another, replicated store
     sentinels: tuple[Program, ...] = ()
+    bridges: tuple[Program, ...] = ()  # one beside each client
 
 
 def again(restarts: int) -> str:

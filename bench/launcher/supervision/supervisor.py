@@ -339,6 +339,12 @@ class Supervisor:
         if not running.is_killed:
             running.told_to_end = why
 
+    def await_end(self, node: Node, limit_secs: float) -> int | None:
+        """The exit code of a program that ends by itself or by a signal. At the time limit its shell is killed."""
+        running = self._running[node]
+        running.join(time.monotonic() + limit_secs)
+        return running.exit_code
+
     def ended_as_told(self, node: Node) -> bool:
         return self._running[node].ended_as_told
 
@@ -364,7 +370,7 @@ class Supervisor:
 
     def stop_all(self) -> None:
         """Ends the programs that still run: the clients first, so that the servers can answer their last requests."""
-        for role in ("client", "sentinel", "server"):
+        for role in ("client", "bridge", "sentinel", "server"):
             self.stop([node for node in self._running if node.role == role])
 
 

@@ -65,18 +65,18 @@ impl<P: StoreProtocol> SingleCommands<P> {
 type Answering<'a> = Pin<Box<dyn Future<Output = Result<SingleAnswer, Fault>> + Send + 'a>>;
 
 /// Hides the protocol's type from the driver.
-trait Gets: Send {
-    fn get<'a>(&'a mut self, key: &'a [u8]) -> Answering<'a>;
+trait AnyProtocol: Send {
+    fn answer<'a>(&'a mut self, operation: Operation<'a>) -> Answering<'a>;
 }
 
-impl<P: StoreProtocol> Gets for SingleCommands<P> {
-    fn get<'a>(&'a mut self, key: &'a [u8]) -> Answering<'a> {
-        Box::pin(self.execute(Operation::Get { key: key.into() }))
+impl<P: StoreProtocol> AnyProtocol for SingleCommands<P> {
+    fn answer<'a>(&'a mut self, operation: Operation<'a>) -> Answering<'a> {
+        Box::pin(self.execute(operation))
     }
 }
 
-/// A connection that reads from one member, whatever its role is.
-pub struct MemberConnection(Box<dyn Gets>);
+/// A connection to one member, whatever its role is.
+pub struct MemberConnection(Box<dyn AnyProtocol>);
 
 impl MemberConnection {
     pub(crate) fn new<P: StoreProtocol>(commands: SingleCommands<P>) -> Self {
@@ -86,7 +86,15 @@ impl MemberConnection {
     /// # Errors
     /// When the connection is of no more use.
     pub async fn get(&mut self, key: &[u8]) -> Result<SingleAnswer, Fault> {
-        self.0.get(key).await
+        self.0.answer(Operation::Get { key: key.into() }).await
+    }
+
+    /// # Errors
+    /// When the connection is of no more use.
+    #[doc(hidden)]
+    pub async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<SingleAnswer, Fault> {
+        let key = key.into();
+        self.0.answer(Operation::Put { key, value }).await
     }
 }
 

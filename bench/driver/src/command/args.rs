@@ -97,12 +97,25 @@ pub(crate) struct RunStoreArgs {
     /// Removed at the input's end, because the launcher may be gone then
     #[arg(long, value_name = "DIR")]
     pub(crate) scratch: PathBuf,
-    /// The server is a member of a replicated store. It is ready once it listens, because it may need the others to answer
+    /// The server is ready once it listens. A member may need the others to answer, and a server behind a bridge has its own protocol
     #[arg(long)]
-    pub(crate) member: bool,
+    pub(crate) only_listens: bool,
+    /// The program is a bridge to the store
+    #[arg(long)]
+    pub(crate) bridge: bool,
+    /// Once the bridge listens, writes and reads some keys through it, and ends. The exit code is 3 if the store does not serve them
+    #[arg(long, requires = "bridge")]
+    pub(crate) probe_store: bool,
     /// The store's program and its arguments
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,
+}
+
+impl RunStoreArgs {
+    /// The program's name in messages.
+    pub(crate) fn noun(&self) -> &'static str {
+        if self.bridge { "bridge" } else { "store" }
+    }
 }
 
 /// Commands for single keys.
@@ -192,7 +205,16 @@ pub(crate) struct RunArgs {
     /// From the launcher: the addresses of a replicated store's members, in the order of their numbers
     #[arg(long, hide = true, value_delimiter = ',')]
     pub(crate) store_members: Vec<String>,
-    /// From the launcher: those members may give their readers old values
+    /// From the launcher: --target is this client's bridge to the servers with these addresses
+    #[arg(
+        long,
+        hide = true,
+        value_delimiter = ',',
+        requires = "target",
+        conflicts_with = "shards"
+    )]
+    pub(crate) bridged_servers: Vec<String>,
+    /// From the launcher: the members of --store-members may give their readers old values
     #[arg(long, hide = true)]
     pub(crate) stale_members: bool,
     /// From the launcher: the seconds of the measured window in which it disturbs the servers

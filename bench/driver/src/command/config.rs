@@ -11,6 +11,7 @@ use std::time::Instant;
 use batchkv_cli::credentials::credentials;
 use batchkv_cli::listen_address::address;
 use batchkv_client::Credentials;
+use batchkv_report::verdict::BRIDGE_SCHEME;
 use batchkv_security::AccessControl;
 use batchkv_targets::{FaultPlan, Target};
 use batchkv_workload::watchlist::hottest;
@@ -46,6 +47,7 @@ pub(crate) enum Overwrite {
 #[derive(Debug, Clone)]
 pub(crate) struct Config {
     /// `host:port` of each server, by its index; for another store the URL of each target.
+    /// Each client's bridge has another URL, so a store behind bridges has one name for all clients: `bridge://` and its servers.
     pub(crate) hosts: Vec<String>,
     /// Another store, which is measured instead of servers of batchkv: the whole store, or each shard.
     pub(crate) targets: Vec<Target>,
@@ -425,6 +427,9 @@ impl Config {
 fn hosts(args: &RunArgs, targets: &[Target]) -> Vec<String> {
     if targets.is_empty() {
         return args.servers.hosts.0.clone();
+    }
+    if !args.bridged_servers.is_empty() {
+        return vec![format!("{BRIDGE_SCHEME}{}", args.bridged_servers.join(","))];
     }
     targets.iter().map(Target::to_string).collect()
 }

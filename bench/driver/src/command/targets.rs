@@ -53,7 +53,7 @@ pub(super) fn of_run(
         settings.shards = Some(map.map_err(|allowed| wrong("shards", placement, allowed))?);
     }
     settings.restarted_shards.clone_from(&args.restarted_shards);
-    settings.machines.clone_from(&args.store_machines);
+    settings.machines = machines(args);
     settings.has_deletes = spec.mix().share(Kind::Delete) > 0.0;
     settings.has_expiry = spec.ttl().is_some();
     settings.has_conditional_puts = spec.mix().share(Kind::CompareAndSet) > 0.0;
@@ -68,6 +68,15 @@ pub(super) fn of_run(
     settings.has_members = lists_started_members(args, &target);
     settings.faults.clone_from(&args.fault_secs);
     Ok(target.for_run(&settings))
+}
+
+/// The machine of each shard. All servers behind a bridge count as one shard, which is on this machine if any of them is.
+fn machines(args: &RunArgs) -> Vec<u64> {
+    let own = batchkv_telemetry::machine();
+    if !args.bridged_servers.is_empty() && args.store_machines.contains(&own) {
+        return vec![own];
+    }
+    args.store_machines.clone()
 }
 
 /// The servers that all hold the same records: those that the launcher names, or else those of the address.

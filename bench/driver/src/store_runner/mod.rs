@@ -1,15 +1,16 @@
-//! `batchkv-client run-store`: runs another store's server for the launcher, and gives it what batchkv-server has built in.
+//! `batchkv-client run-store`: runs another store's server or bridge for the launcher, and gives it what batchkv-server has built in.
 //!
 //! - Each line of the input names a signal for all of the store's processes. At its end they are stopped, and their files removed.
 //!   The line [`CHECK`] is no signal: this process then fails if the store no longer answers.
 //! - The output is the store's own, and lines that end with [`READY`] or [`SUSPENDED`], or begin with [`NOTICE`].
 //! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
-//!   in the output: the launcher gives some codes a meaning.
+//!   in the output: the launcher gives some codes a meaning. `--probe-store` also has the code [`STORE_FAILS`].
 
 mod listeners;
 mod processes;
 mod readiness;
 mod resource_files;
+mod store_probe;
 
 use std::cell::RefCell;
 use std::fs;
@@ -42,6 +43,8 @@ const SCRATCH_PREFIX: &str = "batchkv-store-";
 const TOKEN_DIGITS: usize = 16;
 /// As a shell reports SIGKILL.
 const KILLED: u8 = 137;
+/// The bridge runs, but the store behind it does not serve.
+const STORE_FAILS: u8 = 3;
 /// With fewer free bytes, a write of the store may have failed.
 const FREE_BYTES_MIN: u128 = 1 << 20;
 
@@ -64,7 +67,7 @@ async fn run(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
     let mut input = input_lines()?;
     // The store inherits the limit.
     batchkv_cli::open_file_limit::raise_limit();
-    let mut store = StoreProcesses::start(&args.command)?;
+    let mut store = StoreProcesses::start(&args.command, args.noun())?;
     let watched = watch(args, &mut store, &mut resources, &mut signals, &mut input).await;
     // A full disk may explain the store's failures. Its free space is read first, because the stop may free some.
     if is_disk_full(&args.scratch) {
@@ -118,13 +121,7 @@ async fn watch(
     let mut ticks = interval(Duration::from_secs(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let last_breach = RefCell::default();
-    let readiness = readiness::wait(
-        &args.target,
-        args.member,
-        args.ready_secs,
-        &last_breach,
-        notify,
-    );
+    let readiness = readiness::wait(args, &last_breach, notify);
     tokio::pin!(readiness);
     let mut is_ready = false;
     loop {
@@ -144,6 +141,9 @@ async fn watch(
             }
             ready = &mut readiness, if !is_ready => {
                 ready?;
+                if args.probe_store {
+                    return probe_store(args, store).await;
+                }
                 is_ready = true;
                 say(READY);
                 continue;
@@ -174,6 +174,21 @@ async fn watch(
             _ => store.signal(signal)?,
         }
     }
+}
+
+/// A bridge that ends during the probe is an error, because the probe then says nothing about the store.
+async fn probe_store(args: &RunStoreArgs, bridge: &mut StoreProcesses) -> anyhow::Result<ExitCode> {
+    let target = readiness::target(&args.target)?;
+    let served = tokio::select! {
+        biased;
+        failure = bridge.failure() => return Err(failure),
+        served = store_probe::serves_all_keys(&target) => served,
+    };
+    let Err(fault) = served else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    notify(&fault);
+    Ok(STORE_FAILS.into())
 }
 
 fn notify(text: &str) {

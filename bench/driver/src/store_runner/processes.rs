@@ -28,6 +28,7 @@ const NOEXEC_CURE: &str = "the store's files are in a directory that is mounted 
 
 pub(super) struct StoreProcesses {
     first: Pid,
+    noun: &'static str,
     child_ends: unix::Signal,
 }
 
@@ -64,8 +65,8 @@ fn is_noexec() -> bool {
 }
 
 impl StoreProcesses {
-    /// `command` is not empty.
-    pub(super) fn start(command: &[OsString]) -> anyhow::Result<Self> {
+    /// `command` is not empty. `noun` names the program in the message about its end.
+    pub(super) fn start(command: &[OsString], noun: &'static str) -> anyhow::Result<Self> {
         nix::sys::prctl::set_child_subreaper(true).context("cannot adopt the store's processes")?;
         let child_ends = unix::signal(SignalKind::child())?;
         let program = &command[0];
@@ -81,6 +82,7 @@ impl StoreProcesses {
         })?;
         Ok(Self {
             first: Pid::from_raw(child.id() as i32),
+            noun,
             child_ends,
         })
     }
@@ -105,7 +107,7 @@ impl StoreProcesses {
                 break;
             }
         }
-        anyhow!("the store ended {last_end}")
+        anyhow!("the {} ended {last_end}", self.noun)
     }
 
     pub(super) fn signal(&self, signal: Signal) -> anyhow::Result<()> {

@@ -10,6 +10,7 @@ use batchkv_telemetry::Descendants;
 use tokio::time::{sleep, timeout};
 
 use super::listeners;
+use crate::command::args::RunStoreArgs;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// After this time the user learns why the run has not begun.
@@ -31,29 +32,30 @@ pub(super) struct LastBreach {
     is_final: bool,
 }
 
-/// Waits for any reply to a get. If the reply is wrong, the client explains that. A member must only accept a connection.
+/// Waits for any reply to a get. If the reply is wrong, the client explains that. With `only_listens`, a connection is enough.
 ///
 /// # Errors
-/// When the store has not answered within `limit_secs`.
+/// When the store has not answered within `ready_secs`.
 pub(super) async fn wait(
-    address: &StoreAddress,
-    is_member: bool,
-    limit_secs: u32,
+    args: &RunStoreArgs,
     last_breach: &RefCell<LastBreach>,
     notify: fn(&str),
 ) -> anyhow::Result<()> {
+    let address = &args.target;
+    let limit_secs = args.ready_secs;
+    let noun = args.noun();
     let began = Instant::now();
     let mut has_notified = false;
     let mut silence_time = SILENCE_TIME_MIN;
     let mut probed = began;
-    while let Some(fault) = obstacle(address, is_member, silence_time, last_breach).await? {
+    while let Some(fault) = obstacle(address, args.only_listens, silence_time, last_breach).await? {
         if probed.elapsed() >= silence_time {
             let left = Duration::from_secs(limit_secs.into()).saturating_sub(began.elapsed());
             silence_time = (2 * silence_time).min(left).max(SILENCE_TIME_MIN);
         }
         if began.elapsed().as_secs() >= limit_secs.into() {
             bail!(
-                "the store did not answer at {address} within {limit_secs} s (ready-secs): {}",
+                "the {noun} did not answer at {address} within {limit_secs} s (ready-secs): {}",
                 cause(address, &fault, &last_breach.borrow())?
             );
         }
@@ -70,7 +72,7 @@ pub(super) async fn wait(
     let listeners = listeners::of(&Descendants::now()?.ids);
     if let Some(open) = listeners.iter().find(|it| it.ip().is_unspecified()) {
         notify(&format!(
-            "the store listens on {open}, which includes the node's public addresses; make it listen only on its {{address}}"
+            "the {noun} listens on {open}, which includes the node's public addresses; make it listen only on its {{address}}"
         ));
     }
     Ok(())
@@ -79,12 +81,12 @@ pub(super) async fn wait(
 /// The reason why the store is not ready; `None` if it is.
 async fn obstacle(
     address: &StoreAddress,
-    is_member: bool,
+    only_listens: bool,
     silence_time: Duration,
     last_breach: &RefCell<LastBreach>,
 ) -> anyhow::Result<Option<String>> {
     let target = target(address)?;
-    if is_member {
+    if only_listens {
         let connected = target.connect_member(&target.hosts()[0]).await;
         return Ok(connected.err().map(|it| it.to_string()));
     }
@@ -119,7 +121,7 @@ pub(super) async fn check_again(address: &StoreAddress) -> anyhow::Result<()> {
     }
 }
 
-fn target(address: &StoreAddress) -> anyhow::Result<Target> {
+pub(super) fn target(address: &StoreAddress) -> anyhow::Result<Target> {
     Target::new(address, &[], Credentials::default()).map_err(anyhow::Error::msg)
 }
 
@@ -156,6 +158,19 @@ mod tests {
 
     use super::*;
 
+    fn args(address: &str, ready_secs: u32) -> RunStoreArgs {
+        RunStoreArgs {
+            target: address.parse().unwrap(),
+            ready_secs,
+            resources_file: "".into(),
+            scratch: "".into(),
+            only_listens: false,
+            bridge: false,
+            probe_store: false,
+            command: Vec::new(),
+        }
+    }
+
     fn answer_after(pause: Duration, mut stream: TcpStream) -> io::Result<()> {
         while stream.read(&mut [0; 1024])? > 0 {
             thread::sleep(pause);
@@ -177,7 +192,7 @@ mod tests {
             }
         });
         let last_breach = RefCell::default();
-        let ready = wait(&address.parse().unwrap(), false, 120, &last_breach, |_| ()).await;
+        let ready = wait(&args(&address, 120), &last_breach, |_| ()).await;
         ready.unwrap();
     }
 
@@ -195,7 +210,7 @@ mod tests {
                 answer_after(Duration::ZERO, stream)
             });
             let last_breach = RefCell::default();
-            let ready = wait(&address.parse().unwrap(), false, 2, &last_breach, |_| ()).await;
+            let ready = wait(&args(&address, 2), &last_breach, |_| ()).await;
             let text = ready.unwrap_err().to_string();
             assert!(text.contains("accepts only one connection"), "{text}");
         }

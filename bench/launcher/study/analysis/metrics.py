@@ -63,7 +63,10 @@ def _measured_ops(run: Summary) -> float:
 def _cpu_ns_per_op(run: Summary) -> float | None:
     """CPU time of all programs."""
     nodes = run["nodes"]
-    return sum(node["usage"]["process_cpu_secs"] for node in nodes) * 1e9 / _measured_ops(run) if nodes else None
+    if not nodes:
+        return None
+    bridge_secs = deployment.bridge_cores(run) * run["measured_secs"]
+    return (sum(node["usage"]["process_cpu_secs"] for node in nodes) + bridge_secs) * 1e9 / _measured_ops(run)
 
 
 def _failure_rate(run: Summary) -> float:
@@ -75,6 +78,11 @@ def _failure_rate(run: Summary) -> float:
     lost = run["errors"] + run["unknown_ops"]
     lost_share = run.get("failed_share", lost / (lost + answered))
     return lost_share + run["verify_failures"] / (lost + answered)
+
+
+def _shares(run: Summary, key: str) -> list[float]:
+    """Empty behind a bridge, which hides each server's operations."""
+    return [] if deployment.bridged_servers(run) else [server[key] for server in run["per_server"]]
 
 
 def _record_ratio(run: Summary) -> float | None:
@@ -103,8 +111,8 @@ METRICS = {
     "latency_p99_us": _latency("p99"),
     "latency_p999_us": _latency("p999"),
     "hit_rate": Metric(lambda run: run["hit_rate"]),
-    "hottest_server_share": Metric(lambda run: max(server["share"] for server in run["per_server"])),
-    "hottest_server_expected_share": Metric(lambda run: max(server["expected_share"] for server in run["per_server"])),
+    "hottest_server_share": Metric(lambda run: max(_shares(run, "share"))),
+    "hottest_server_expected_share": Metric(lambda run: max(_shares(run, "expected_share"))),
     # Of the measured window, in both directions.
     "bytes_per_op": Metric(lambda run: (run["bytes_sent"] + run["bytes_received"]) / _measured_ops(run)),
     "cpu_ns_per_op": Metric(_cpu_ns_per_op),
@@ -120,7 +128,7 @@ METRICS = {
     "scaled_throughput": Metric(deployment.projected_rate),
     "record_ratio": Metric(_record_ratio),
     # Over the mean of all servers.
-    "hottest_server_load": Metric(lambda run: max(server["share"] for server in run["per_server"]) * len(run["per_server"])),
+    "hottest_server_load": Metric(lambda run: max(_shares(run, "share")) * len(run["per_server"])),
     # The launcher chooses a count that the point leaves open.
     "servers_used": Metric(lambda run: deployment.counts(run)["servers"], of_invalid=True),
     "clients_used": Metric(lambda run: deployment.counts(run)["clients"], of_invalid=True),

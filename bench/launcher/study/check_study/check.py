@@ -96,7 +96,7 @@ class Check(Series):
         if config.store is None:
             return Subject(config.replicas or 1, is_durable=bool(config.replicas), tells_roles=True)
         members = config.replication.members if config.replication else 1
-        return Subject(members, config.store.is_durable, protocol=config.store.protocol)
+        return Subject(members, config.store.is_durable, protocol=config.store.protocol, has_bridge=bool(config.store.bridge))
 
     def _request(self, load: Load, round_number: int) -> Request:
         counts = ["--servers", str(self._subject.members)]
@@ -145,6 +145,8 @@ class Check(Series):
             outcome, complaints = self._run(replace(request, name=f"{request.name}-again"))
         self._learn_roles(outcome)
         result = results.judge(outcome, complaints, has_members, self._may_fill)
+        if self._subject.has_bridge:
+            result = results.through_bridge(result, outcome, complaints)
         self._warn_of_addresses(complaints)
         if load is loads.DELETES and result.status == PASSED:
             self._subject = replace(self._subject, has_deletes=True)
@@ -207,6 +209,8 @@ class Check(Series):
                 raise UsageError(result.inconclusive_reason)
         limits = "short runs miss rare bugs" + (", and a kill is no loss of power" if self._subject.is_durable else "")
         say(f"No bug was found in {many(len(passed), 'load')}. That is no proof: {limits}.")
+        if self._subject.has_bridge and self._subject.members > 1:
+            say("Through a bridge no member is read on its own, so a deposed leader's stale reads are likely to be missed.")
         return 0
 
     def conclude_early(self, error: LaunchError | None) -> str:

@@ -35,6 +35,7 @@ class Subject:
     tells_roles: bool = False
     cut_obstacle: str | None = None  # why its links cannot be cut
     protocol: str = ""  # of another store
+    has_bridge: bool = False
     has_deletes: bool = False
     refuses_lengths: bool = False  # whether it has refused values of the load CHANGING_LENGTHS
 

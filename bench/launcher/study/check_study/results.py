@@ -33,6 +33,7 @@ STOPPED_ANSWERING = (HANGS, "the store no longer answers")
 ENDED = "the store ended"
 # The kernel holds a killed server's port for a minute, unless the server sets SO_REUSEADDR.
 PORT_TAKEN = "address already in use"
+BRIDGE_HINT = "the bug may also be in the bridge or its client library, such as a resent write that takes effect twice"
 # A store may free space before it ends. Then only the system's error in its own output shows the full disk.
 _FULL_DISK = re.compile(f"{STORE_DISK_FULL}|no space left on device", re.IGNORECASE)
 # The lines of a broken contract that show the store's reply.
@@ -76,6 +77,26 @@ def judge(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool =
         unready = "a server did not become ready: it hangs or fails at its start, or needs a larger ready-secs"
         return replace(result, inconclusive_reason=unready)
     return result
+
+
+def through_bridge(result: Result, outcome: Outcome, complaints: str) -> Result:
+    """Corrects the `result` of `judge` for a store behind a bridge. Silence and hang-ups may be the bridge's own faults."""
+    summary = outcome.summary or {}
+    if _wrong_answer(summary):
+        return replace(result, text=f"{result.text}\n{BRIDGE_HINT}")
+    if outcome.has_failed_server:
+        return result
+    if outcome.has_failed_bridge:
+        # Each further load would wait as long for a bridge that hangs.
+        hangs = any(it["role"] == "bridge" and it["kind"] == "timeout" for it in outcome.failures)
+        return Result(NOT_TRIED, complaints, hangs and not summary.get("events"), "a bridge has failed: see above")
+    if result.status != BUG or summary.get("has_store_failed"):
+        return result
+    breach = outcome.failure(CONTRACT)
+    if breach and not _has_only_failed_replies(breach["message"]):
+        return replace(result, text=f"{result.text}\n{BRIDGE_HINT}")
+    in_doubt = "the bridge has hung up or left commands unanswered, and the cause may be in it or in the store: see above"
+    return replace(result, status=NOT_TRIED, inconclusive_reason=in_doubt)
 
 
 def _of_contract_and_failures(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool) -> Result:
@@ -135,7 +156,12 @@ def may_be_election(outcome: Outcome, complaints: str) -> bool:
     if ENDED in complaints:
         return False
     breach = outcome.failure(CONTRACT)
-    replies = _CAME.findall(breach["message"]) if breach else []
+    return breach is not None and _has_only_failed_replies(breach["message"])
+
+
+def _has_only_failed_replies(breach: str) -> bool:
+    """Whether each broken rule got an error, a hang-up or silence, and none a wrong reply."""
+    replies = _CAME.findall(breach)
     return bool(replies) and all(it.startswith(_ERROR_REPLIES) or any(end in it for end in _NO_REPLIES) for it in replies)
 
 

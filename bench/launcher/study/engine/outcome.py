@@ -52,6 +52,11 @@ class Outcome:
         return any(failure["role"] in ("server", "sentinel") for failure in self.failures)
 
     @property
+    def has_failed_bridge(self) -> bool:
+        """A bridge that ends together with a server does not count."""
+        return any(failure["role"] == "bridge" for failure in self.failures) and not self.has_failed_server
+
+    @property
     def reason(self) -> str:
         """The failures in one line, with the first message of a program."""
         joined = "; ".join(" ".join(filter(None, (it["node"], it["reason"]))) for it in self.failures)
@@ -68,14 +73,14 @@ class Outcome:
     def judge(self) -> tuple[str, str | None]:
         """The client's verdict, or FAILED with the reason.
 
-        The verdict INVALID stands, unless a server failed: then the run did not reach its end, and its figures are
+        The verdict INVALID stands, unless a server or bridge failed: then the run did not reach its end, and its figures are
         incomplete. Any other run with an exit code other than 0 FAILED too.
         """
         summary = self.summary or {}
         verdict = summary.get("verdict", "")
         if self.exit_code == 0:
             return (verdict, None) if verdict in VERDICTS else ("FAILED", "it left no summary.json with a verdict")
-        if verdict == "INVALID" and self.exit_code and not self.has_failed_server:
+        if verdict == "INVALID" and self.exit_code and not (self.has_failed_server or self.has_failed_bridge):
             return verdict, None
         if verdict == "QUALIFIED" and not self.reason:  # --strict or --fail-on-doubt
             return "FAILED", " ".join([f"exit code {self.exit_code}:", *summary.get("reasons", [])[:1]]).rstrip(":")

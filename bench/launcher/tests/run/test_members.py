@@ -49,9 +49,9 @@ def test_each_member_gets_all_addresses_also_at_a_restart() -> None:
     assert choose(config).server(SITES[:3], plan.hosts, 2, restarts=1).store_command == expected
     client = plan.clients[0].command
     assert (flag_value(client, "--store-members"), flag_value(client, "--fault-secs")) == (hosts, "1.0..1.0,1.0..3.0")
-    assert "--stale-members" not in client and "--member" in plan.servers[0].command
+    assert "--stale-members" not in client and "--only-listens" in plan.servers[0].command
     older = make_plan(choose(replace(config, takes_faults=False)), SITES, [80, 81, 82], 7)
-    assert not {"--store-members", "--fault-secs", "--member"} & {*older.clients[0].command, *older.servers[0].command}
+    assert not {"--store-members", "--fault-secs", "--only-listens"} & {*older.clients[0].command, *older.servers[0].command}
 
 
 def test_of_the_known_stores_only_those_with_redis_replicas_allow_stale_reads() -> None:

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use serde::Serialize;
 
+use crate::files::bridge_cpu::{self, BridgeCpu};
 use crate::files::busiest_threads::BusiestThread;
 use crate::files::nodes::{NodeUsage, Role};
 use crate::files::server_cpu::ServerCpu;
@@ -49,6 +50,7 @@ pub(super) enum Resource {
     MachineCpu,
     ServerCpu,
     ClientCpu,
+    BridgeCpu,
     Unknown,
 }
 
@@ -64,6 +66,7 @@ pub(super) struct ResourceUse<'a> {
     /// Of all programs that name their threads. A store that was running already does not.
     pub(super) busiest_named_thread: Option<BusiestThread>,
     pub(super) server_cpu: &'a [ServerCpu],
+    pub(super) bridges: &'a [BridgeCpu],
 }
 
 impl Bottleneck {
@@ -92,6 +95,7 @@ impl ResourceUse<'_> {
         }
         let mut found = self
             .full_link()
+            .or_else(|| self.full_bridge_thread())
             .or_else(|| self.full_machine())
             .or_else(|| self.full_thread())
             .unwrap_or_else(|| self.unknown());
@@ -110,7 +114,7 @@ impl ResourceUse<'_> {
                     ClientLimits::Yes
                 }
             }
-            Resource::ClientCpu => ClientLimits::Yes,
+            Resource::ClientCpu | Resource::BridgeCpu => ClientLimits::Yes,
             _ => ClientLimits::No,
         }
     }
@@ -118,7 +122,7 @@ impl ResourceUse<'_> {
     /// The most that a server's thread can have used of a core. If the store does not report its threads, its process bounds them.
     fn server_thread_max(&self) -> f64 {
         let servers = self.nodes.iter().filter(|node| node.role == Role::Server);
-        let processes = servers.map(|node| node.usage.process_cpu_secs / node.usage.secs);
+        let processes = servers.map(process_cores);
         self.busiest_server_thread
             .or(processes.reduce(f64::max))
             .unwrap_or(1.0)
@@ -140,7 +144,9 @@ impl ResourceUse<'_> {
     fn is_idle(&self) -> bool {
         let is_idle =
             |node: &NodeUsage| node.usage.process_cpu_secs < IDLE_CORES_MAX * node.usage.secs;
-        self.nodes.iter().any(|node| node.role == Role::Server) && self.nodes.iter().all(is_idle)
+        let has_servers = self.nodes.iter().any(|node| node.role == Role::Server);
+        let are_bridges_idle = self.bridges.iter().all(|it| it.cores() < IDLE_CORES_MAX);
+        has_servers && are_bridges_idle && self.nodes.iter().all(is_idle)
     }
 
     pub(super) fn full_machine(&self) -> Option<Bottleneck> {
@@ -151,7 +157,8 @@ impl ResourceUse<'_> {
             (usage.busy_cores() + usage.steal_cores) / usage.cores.max(1) as f64
         })?;
         let usage = &node.usage;
-        let others = usage.user_cores + usage.system_cores - usage.process_cpu_secs / usage.secs;
+        let own = process_cores(node) + bridge_cpu::cores_beside(self.bridges, node);
+        let others = usage.user_cores + usage.system_cores - own;
         let has_others = others > OTHERS_MAX * usage.cores as f64;
         let (kind, whose) = match node.role {
             _ if self.shares_machines => {
@@ -165,7 +172,53 @@ impl ResourceUse<'_> {
             Role::Client => (Resource::ClientCpu, format!("of a client ({})", node.name)),
         };
         let text = format!("the CPU {whose}, {} busy", percent(used));
-        (used > CPU_FULL).then(|| Bottleneck::new(kind, text))
+        (used > CPU_FULL).then(|| self.with_bridge_share(Bottleneck::new(kind, text), node))
+    }
+
+    /// Adds the bridges' share of the CPU time on the full machine of `node`. With more than half, they are the bottleneck.
+    fn with_bridge_share(&self, full: Bottleneck, node: &NodeUsage) -> Bottleneck {
+        let nodes = if self.shares_machines {
+            self.nodes
+        } else {
+            std::slice::from_ref(node)
+        };
+        let beside = |node| bridge_cpu::cores_beside(self.bridges, node);
+        let bridge_cores: f64 = nodes.iter().map(beside).sum();
+        if bridge_cores == 0.0 {
+            return full;
+        }
+        let other_cores: f64 = nodes.iter().map(process_cores).sum();
+        let share = percent(bridge_cores / (bridge_cores + other_cores));
+        if bridge_cores > other_cores {
+            let text = format!(
+                "the bridge, which takes {share} of the run's time on {}",
+                full.text
+            );
+            return Bottleneck::new(Resource::BridgeCpu, text);
+        }
+        let text = format!(
+            "{}; the bridge takes {share} of the run's time on it",
+            full.text
+        );
+        Bottleneck::new(full.kind, text)
+    }
+
+    /// A bridge's thread that is full, and busier than all threads of servers and clients.
+    fn full_bridge_thread(&self) -> Option<Bottleneck> {
+        let busy = |bridge: &BridgeCpu| bridge.busiest_thread_cores;
+        let bridges = self.bridges.iter();
+        let bridge = bridges.max_by(|one, other| busy(one).total_cmp(&busy(other)))?;
+        let server = self.busiest_server_thread.unwrap_or(0.0);
+        let worker = self.busiest_worker.unwrap_or(0.0);
+        if busy(bridge) <= CPU_FULL.max(server).max(worker) {
+            return None;
+        }
+        let text = format!(
+            "a thread of the bridge of {}, {} busy",
+            bridge.node,
+            percent(busy(bridge))
+        );
+        Some(Bottleneck::new(Resource::BridgeCpu, text))
     }
 
     fn full_thread(&self) -> Option<Bottleneck> {
@@ -193,7 +246,6 @@ impl ResourceUse<'_> {
         if self.server_thread_max() > LOCKED_THREAD_MAX {
             return None;
         }
-        let is_one_core = |cores: f64| CPU_FULL < cores && cores < LOCKED_CORES_MAX;
         let mut servers = self.server_cpu.iter();
         let found = servers.find(|it| it.busiest_process_cores.is_some_and(is_one_core));
         found.map(|it| it.server)
@@ -202,10 +254,16 @@ impl ResourceUse<'_> {
     fn unknown(&self) -> Bottleneck {
         let has_servers = self.nodes.iter().any(|node| node.role == Role::Server);
         let is_observed = !self.nodes.is_empty() && (has_servers || self.shares_machines);
+        let mut bridges = self.bridges.iter();
         let text = if let Some(server) = self.server_on_one_core() {
             format!(
                 "perhaps a lock, such as an interpreter's: no thread of server {server} is full, but together they use about one \
                  core"
+            )
+        } else if let Some(bridge) = bridges.find(|it| is_one_core(it.busiest_process_cores)) {
+            format!(
+                "perhaps a lock in the bridge of {}, such as an interpreter's: its threads together use about one core",
+                bridge.node
             )
         } else if self.server_thread_max() > CPU_FULL {
             "an unknown resource: the store's threads were not observed".into()
@@ -221,6 +279,14 @@ impl ResourceUse<'_> {
         let uses = self.nodes.iter().map(|node| (node, use_of(node)));
         uses.max_by(|a, b| a.1.total_cmp(&b.1))
     }
+}
+
+fn is_one_core(cores: f64) -> bool {
+    CPU_FULL < cores && cores < LOCKED_CORES_MAX
+}
+
+fn process_cores(node: &NodeUsage) -> f64 {
+    node.usage.process_cpu_secs / node.usage.secs
 }
 
 /// The kernel's counters can exceed the whole by a little.

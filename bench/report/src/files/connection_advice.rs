@@ -151,6 +151,9 @@ fn obstacle(
     if limit.kind == Resource::Link {
         return Some("a link is full");
     }
+    if limit.kind == Resource::BridgeCpu {
+        return Some("the bridge's CPU is full");
+    }
     if limit.client_limits != ClientLimits::No {
         return Some("the client's CPU is full");
     }

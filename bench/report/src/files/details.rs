@@ -231,6 +231,9 @@ fn nodes(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     for server in &extension.server_cpu {
         lines.add("server CPU", server.in_words());
     }
+    for bridge in &extension.bridge_cpu {
+        lines.add("bridge CPU", bridge.in_words());
+    }
 }
 
 /// Each check: its outcome, and how much it looked at.

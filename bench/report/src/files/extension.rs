@@ -6,6 +6,7 @@ use batchkv_workload::Kind;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::bridge_cpu::BridgeCpu;
 use super::busiest_threads::{BusiestThread, one_per_program};
 use super::series::Series;
 use super::server_cpu::ServerCpu;
@@ -60,6 +61,9 @@ pub struct SummaryExtension {
     /// Only a merged summary has it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) server_cpu: Vec<ServerCpu>,
+    /// Only a merged summary of a run with bridges has it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) bridge_cpu: Vec<BridgeCpu>,
     /// Those of [`LAUNCHER_KEYS`] that an earlier summary of the same run had.
     #[serde(flatten, skip_deserializing)]
     pub(super) launcher_keys: Map<String, Value>,

@@ -94,7 +94,7 @@ pub(super) fn read_nodes(
     let mut nodes = Vec::new();
     let names = entries(dir, RESOURCES_PREFIX, ".csv")?;
     let are_known = names.len() == summary.per_server.len();
-    // The clients see the members of another, replicated store as one server.
+    // The clients see the members of another, replicated store as one server, and also the servers behind a bridge.
     let are_replicas = store_name::of(summary).is_some() && summary.per_server.len() == 1;
     let unknown_share = if are_replicas { 1.0 } else { 0.0 };
     for (place, name) in names.iter().enumerate() {

@@ -1,12 +1,13 @@
-//! Reads the CPU time of the servers and their threads from a run's directory.
+//! Reads the CPU time of the servers, the bridges and their threads from a run's directory.
 
 use std::path::Path;
 
-use batchkv_telemetry::{ThreadLog, ThreadUse};
+use batchkv_telemetry::{Series as Samples, ThreadLog, ThreadUse};
 
+use super::bridge_cpu::BridgeCpu;
 use super::busiest_threads::BusiestThread;
 use super::directory::{ReadError, parse};
-use super::gather::{restart_files, unreadable};
+use super::gather::{Client, restart_files, unreadable};
 use super::nodes::{NodeSeries, Role};
 use super::server_cpu::ServerCpu;
 use super::summary::Summary;
@@ -55,6 +56,61 @@ pub(super) fn read<'a>(
         }));
     }
     (servers, threads)
+}
+
+/// The figures of each client's bridge. A bridge that has ended before the measured window has none.
+pub(super) fn read_bridges(
+    dir: &Path,
+    clients: &[Client],
+    start_unix_time: f64,
+    secs: f64,
+    faults: &mut Vec<String>,
+) -> Vec<BridgeCpu> {
+    let mut bridges = Vec::new();
+    for client in clients {
+        match read_bridge(dir, client, start_unix_time, secs) {
+            Ok(bridge) => bridges.extend(bridge),
+            Err(error) => faults.push(unreadable(
+                &format!("the bridge of {}", client.node_name()),
+                &error,
+            )),
+        }
+    }
+    bridges
+}
+
+fn read_bridge(
+    dir: &Path,
+    client: &Client,
+    start_unix_time: f64,
+    secs: f64,
+) -> Result<Option<BridgeCpu>, ReadError> {
+    let node = client.node_name();
+    let summary = &client.results.summary;
+    // The bridge's files have the times of its client's clock.
+    let start = start_unix_time - summary.clock.secs;
+    let end = start + secs;
+    let resources_file = format!("bridge-resources-{node}.csv");
+    let samples = parse(dir, &resources_file, Samples::from_csv)?.ending_at(end);
+    let Some([user_cores, system_cores]) = samples.user_and_system_cores(start, end) else {
+        return Ok(None);
+    };
+    let threads_file = format!("bridge-threads-{node}.csv");
+    let log = parse(dir, &threads_file, ThreadLog::from_csv)?;
+    let threads = ThreadUse::of(&[log], start, end);
+    let cpu_ns_per_op = if summary.ops_per_sec > 0.0 {
+        1e9 * (user_cores + system_cores) / summary.ops_per_sec
+    } else {
+        0.0
+    };
+    Ok(Some(BridgeCpu {
+        node: node.into(),
+        user_cores,
+        system_cores,
+        cpu_ns_per_op,
+        busiest_thread_cores: threads.as_ref().map_or(0.0, |it| it.busiest_thread_cores),
+        busiest_process_cores: threads.map_or(0.0, |it| it.busiest_process_cores),
+    }))
 }
 
 fn read_logs(dir: &Path, file: &str) -> Result<Vec<ThreadLog>, ReadError> {

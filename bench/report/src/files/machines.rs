@@ -1,20 +1,30 @@
 //! Finds the machines of a run: programs that share a kernel count as one machine.
 
+use crate::files::bridge_cpu::{self, BridgeCpu};
 use crate::files::gather::Client;
 use crate::files::nodes::{NodeUsage, Role};
+use crate::files::store_name;
 use crate::files::summary::{ServerFigures, Summary};
 use crate::verdict::{Machine, is_store_on_loopback};
 
 /// The machines of a run. A client and the servers that it has found on its own machine have one entry, if the samples of both
 /// are there.
-pub(super) fn machines(clients: &[Client], summary: &Summary) -> Vec<Machine> {
+pub(super) fn machines(
+    clients: &[Client],
+    summary: &Summary,
+    bridges: &[BridgeCpu],
+) -> Vec<Machine> {
     let here: Vec<bool> = summary.per_server.iter().filter_map(is_here).collect();
     let is_local = !here.is_empty() && !here.contains(&false);
     let mut machines: Vec<(Option<usize>, Vec<&NodeUsage>)> = Vec::new();
     // A client's samples cover the whole window, so they come first.
     for role in [Role::Client, Role::Server] {
         for node in summary.nodes.iter().filter(|node| node.role == role) {
-            let shared = shared_machine(clients, node, is_local);
+            let shared = if has_bridges_on_server_machines(summary) {
+                clients.iter().position(|it| it.node_name() == node.name)
+            } else {
+                shared_machine(clients, node, is_local)
+            };
             match machines
                 .iter_mut()
                 .find(|it| shared.is_some() && it.0 == shared)
@@ -32,8 +42,17 @@ pub(super) fn machines(clients: &[Client], summary: &Summary) -> Vec<Machine> {
         usage: None,
         own_cores: 0.0,
     });
-    let seen = machines.iter().map(|(_, nodes)| machine(nodes));
+    let seen = machines.iter().map(|(_, nodes)| machine(nodes, bridges));
     seen.chain(unseen).collect()
+}
+
+/// Whether the run is colocated on real nodes, and has bridges. Only the nodes' names then show which server shares a client's machine.
+fn has_bridges_on_server_machines(summary: &Summary) -> bool {
+    let is_colocated = summary.deployment.as_ref().is_some_and(|it| it.colocated);
+    let mut servers = summary.per_server.iter();
+    let is_one_machine =
+        summary.testbed().is_some() || servers.any(|it| is_store_on_loopback(&it.address));
+    store_name::is_bridged(summary) && is_colocated && !is_one_machine
 }
 
 /// Another store does not report its machine. On loopback its CPU time must not count as that of other programs.
@@ -74,14 +93,17 @@ fn shared_machine(clients: &[Client], node: &NodeUsage, is_local: bool) -> Optio
     }
 }
 
-fn machine(nodes: &[&NodeUsage]) -> Machine {
+fn machine(nodes: &[&NodeUsage], bridges: &[BridgeCpu]) -> Machine {
     let mut usage = nodes[0].usage;
     // Programs in network namespaces have links of their own.
     usage.link_use = { nodes.iter() }.fold(0.0, |most, node| node.usage.link_use.max(most));
     let cpu_secs: f64 = nodes.iter().map(|node| node.usage.process_cpu_secs).sum();
+    let bridge_cores = nodes
+        .iter()
+        .map(|node| bridge_cpu::cores_beside(bridges, node));
     Machine {
         name: nodes[0].name.clone(),
         usage: Some(usage),
-        own_cores: cpu_secs / usage.secs,
+        own_cores: cpu_secs / usage.secs + bridge_cores.sum::<f64>(),
     }
 }

@@ -9,6 +9,7 @@ use std::mem;
 use std::path::Path;
 
 use crate::files::Results;
+use crate::files::bridge_cpu::BridgeCpu;
 use crate::files::busiest_threads::BusiestThread;
 use crate::files::cluster::ClusterFigures;
 use crate::files::counted_window::{excuse_short_window, is_counted, whole_seconds};
@@ -24,7 +25,7 @@ use crate::files::machines::machines;
 use crate::files::series::{Row, Series};
 use crate::files::summary::{ServerFigures, Summary};
 use crate::files::sums::{merge_latency, merge_series, merge_summaries};
-use crate::files::{gather_cpu, store_name};
+use crate::files::{bridge_failures, gather_cpu, store_name};
 use crate::history::linearizability::Linearizability;
 use crate::measurement::counts::Account;
 use crate::measurement::latency::{Latencies, LatencyPart};
@@ -79,6 +80,10 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
         gather_cpu::read(dir, &summary, series_of_nodes, start, &mut faults);
     let mut extension = merge_extensions(dir, &clients, &store_threads, &latencies);
     extension.server_cpu = server_cpu;
+    if store_name::is_bridged(&summary) {
+        let secs = summary.measured_secs;
+        extension.bridge_cpu = gather_cpu::read_bridges(dir, &clients, start, secs, &mut faults);
+    }
     if clients.iter().any(|it| it.extension.failed_share.is_some()) {
         extension.take_failures(&series);
     }
@@ -88,6 +93,7 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     summary.deployment = parse(dir, DEPLOYMENT_FILE, Deployment::from_json).ok();
     count_incoming_links(&mut summary);
     let mut judgement = of_the_clients(&clients);
+    blame_failed_bridges(dir, &mut judgement, &mut extension);
     if store_threads.len() >= summary.per_server.len() {
         let busy: Vec<f64> = store_threads.iter().map(|it| it.busy).collect();
         judgement.judge_clients_limit(summary.busiest_worker, &busy);
@@ -104,7 +110,7 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     let facts = RunFacts {
         misfits: misfits(&clients, &servers),
         windows: clients.iter().map(window).collect(),
-        ..run_facts(&clients, &series, &summary)
+        ..run_facts(&clients, &series, &summary, &extension.bridge_cpu)
     };
     judgement.add(judge_together(&facts, &histories));
     judgement.add(judge_latencies(&latency_facts(&summary, &latencies)));
@@ -142,6 +148,21 @@ fn merge_extensions(
     // The first merge finds no summary.
     extension.launcher_keys = parse(dir, SUMMARY_FILE, launcher_keys).unwrap_or_default();
     extension
+}
+
+/// Replaces the clients' failures, which blame the store, with those of their bridges.
+fn blame_failed_bridges(dir: &Path, judgement: &mut Judgement, extension: &mut SummaryExtension) {
+    // A directory that the user has put together has no such file.
+    let reasons = parse(dir, bridge_failures::RUN_FILE, bridge_failures::reasons);
+    let reasons = reasons.unwrap_or_default();
+    if reasons.is_empty() {
+        return;
+    }
+    extension.has_store_failed = false;
+    judgement.findings.retain(|it| it.rule != "failed");
+    for reason in reasons {
+        judgement.find("failed", reason);
+    }
 }
 
 /// A node sees only the qdisc that limits its sent bytes. A testbed limits the received ones too.
@@ -198,7 +219,7 @@ pub fn judge_client_extended(
     if alone {
         let histories = CheckedHistories::of(&clients, missing_clients(&clients).is_none());
         histories.store(&mut summary, &mut clients[0].extension);
-        let facts = run_facts(&clients, &clients[0].results.series, &summary);
+        let facts = run_facts(&clients, &clients[0].results.series, &summary, &[]);
         judgement.add(judge_together(&facts, &histories));
     } else {
         judgement.add(judge_run(None));
@@ -363,7 +384,12 @@ fn window(client: &Client) -> Window {
 }
 
 /// What the run's seconds and machines are judged by.
-fn run_facts(clients: &[Client], series: &Series, summary: &Summary) -> RunFacts {
+fn run_facts(
+    clients: &[Client],
+    series: &Series,
+    summary: &Summary,
+    bridges: &[BridgeCpu],
+) -> RunFacts {
     let histories = summary.linearizability.as_ref();
     RunFacts {
         misfits: None,
@@ -378,7 +404,7 @@ fn run_facts(clients: &[Client], series: &Series, summary: &Summary) -> RunFacts
         violation: histories.and_then(Linearizability::violation),
         audit: summary.audit.clone(),
         increments: summary.increments,
-        machines: machines(clients, summary),
+        machines: machines(clients, summary, bridges),
         has_emulated_links: summary.testbed().is_some(),
         served: served(summary, reader_gets(clients)),
     }

@@ -1,6 +1,8 @@
 //! The files of a client, and of a whole run: what they hold, how they are written and read.
 
 mod bottleneck;
+mod bridge_cpu;
+mod bridge_failures;
 pub mod busiest_threads;
 pub mod cluster;
 mod connection_advice;

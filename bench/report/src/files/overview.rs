@@ -8,7 +8,7 @@ use crate::files::extension::SummaryExtension;
 use crate::files::lines::Lines;
 use crate::files::nodes::Role;
 use crate::files::summary::Summary;
-use crate::files::{server_cpu, store_name, verdict_lines};
+use crate::files::{bridge_cpu, server_cpu, store_name, verdict_lines};
 use crate::measurement::latency::LatencyMicros;
 use crate::text::{grouped, millis_text};
 use crate::verdict::{CheckOutcome, Verdict, verdict_of};
@@ -48,6 +48,10 @@ fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
         && summary.verdict != Verdict::Invalid
     {
         lines.add("server CPU", server.in_words());
+    }
+    if let Some(bridge) = bridge_cpu::busiest(&extension.bridge_cpu) {
+        let text = format!("{}; the latencies include it", bridge.in_words());
+        lines.add("bridge CPU", text);
     }
     deployment(summary, lines);
     checks(summary, lines);

@@ -270,6 +270,7 @@ impl Summary {
             busiest_worker: self.busiest_worker,
             busiest_named_thread: extension.busiest_threads.first().cloned(),
             server_cpu: &extension.server_cpu,
+            bridges: &extension.bridge_cpu,
         };
         let bottleneck = used.bottleneck();
         let first_server = self.per_server.first().filter(|_| self.ops_per_sec > 0.0);

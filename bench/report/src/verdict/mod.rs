@@ -63,6 +63,8 @@ pub(crate) use facts::{LatencyFacts, MemberFacts};
 pub(crate) use judgement::Concern;
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
 use judgement::{Checked, not_asked};
+#[doc(hidden)]
+pub use resources::BRIDGE_SCHEME;
 pub(crate) use resources::{LINK_FULL, is_store_on_loopback};
 pub use rules::markdown;
 pub(crate) use rules::verdict_of;

@@ -18,6 +18,8 @@ const IDLE_MIN: f64 = 0.05;
 pub(crate) const LINK_FULL: f64 = 0.9;
 /// Part of the CPU time that a container allows. The kernel slows programs down that use nearly all of it.
 const QUOTA_USED_MAX: f64 = 0.9;
+/// Begins the address of a store that the clients reach through bridges. The addresses of its servers follow, with commas.
+pub const BRIDGE_SCHEME: &str = "bridge://";
 
 pub(super) fn clients_limit(facts: &Facts) -> Checked {
     let Some(worker) = facts.busiest_worker else {
@@ -125,6 +127,16 @@ pub(super) fn shared_machine(facts: &Facts) -> Checked {
         format!("the machines of {}", counted(facts.servers.len(), "server")),
         problem,
     )
+}
+
+pub(super) fn bridge(facts: &Facts) -> Checked {
+    let is_bridged = |server: &ServerFacts| server.address.starts_with(BRIDGE_SCHEME);
+    if !facts.servers.iter().any(is_bridged) {
+        return not_asked("the clients connect to the servers themselves");
+    }
+    let reason = "The clients reach the store through bridges. Latencies include the bridge, and a wrong answer may come from it \
+                  or from its client library. Each server's rate is not known, and no member is read on its own.";
+    (CheckOutcome::Spoke, reason.into())
 }
 
 /// A cluster with fewer replicas does less work for each write.

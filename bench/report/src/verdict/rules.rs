@@ -44,9 +44,9 @@ const fn rule(name: &'static str, concern: Concern, check: Check, when: &'static
 
 /// All rules. The first one with a finding gives the first reason of the verdict.
 #[rustfmt::skip] // a rule is a line, and a line for its sentence
-pub(super) const RULES: [Rule; 45] = [
+pub(super) const RULES: [Rule; 46] = [
     rule("failed", Fault, Client(answers::failed),
-        "a client or server failed, or its results are missing; or another store broke the order of a pipeline"),
+        "a client, server or bridge failed, or its results are missing; or another store broke the order of a pipeline"),
     rule("files-do-not-fit", Fault, Run(answers::files_do_not_fit),
         "the files belong to several runs"),
     rule("nothing-measured", Fault, Client(answers::nothing_measured),
@@ -122,6 +122,8 @@ pub(super) const RULES: [Rule; 45] = [
         "a worker thread is busy for more than 90 % of the time, and no server thread for more than 80 %"),
     rule("shared-machine", Setting("client and server share a machine"), Client(resources::shared_machine),
         "a server runs on the client's machine, without `--colocate` or `--testbed`"),
+    rule("bridge", Setting("the figures include a bridge"), Client(resources::bridge),
+        "the clients reach the store through bridges"),
     rule("conflicts", Setting("many compare-and-sets conflict"), Client(updates::conflicts),
         "`cas`: over 5 % of the compare-and-sets met a conflict and wrote nothing"),
     rule("repeated-answers", Setting("--dedup-answers"), Client(workload::repeated_answers),

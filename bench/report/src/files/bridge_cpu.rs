@@ -1,0 +1,47 @@
+//! The CPU time of the bridge beside each client: the key `bridge_cpu` of `summary.json`.
+
+use serde::{Deserialize, Serialize};
+
+use super::nodes::{NodeUsage, Role};
+
+/// Averages over the part of the measured window in which the bridge has samples.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct BridgeCpu {
+    /// The node of its client.
+    pub(super) node: String,
+    pub(super) user_cores: f64,
+    pub(super) system_cores: f64,
+    /// For each operation of its client; 0 without any.
+    pub(super) cpu_ns_per_op: f64,
+    pub(super) busiest_thread_cores: f64,
+    pub(super) busiest_process_cores: f64,
+}
+
+impl BridgeCpu {
+    pub(super) fn cores(&self) -> f64 {
+        self.user_cores + self.system_cores
+    }
+
+    pub(super) fn in_words(&self) -> String {
+        format!(
+            "the bridge of {} used {:.2} cores: {:.2} in user mode, {:.2} in the kernel",
+            self.node,
+            self.cores(),
+            self.user_cores,
+            self.system_cores,
+        )
+    }
+}
+
+/// The bridge that has used the most CPU time.
+pub(super) fn busiest(bridges: &[BridgeCpu]) -> Option<&BridgeCpu> {
+    bridges
+        .iter()
+        .max_by(|one, other| one.cores().total_cmp(&other.cores()))
+}
+
+/// The cores of the bridge beside this node's program; 0 if it has none.
+pub(super) fn cores_beside(bridges: &[BridgeCpu], node: &NodeUsage) -> f64 {
+    let is_beside = |it: &&BridgeCpu| node.role == Role::Client && it.node == node.name;
+    bridges.iter().filter(is_beside).map(BridgeCpu::cores).sum()
+}

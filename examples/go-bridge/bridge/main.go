@@ -1,0 +1,57 @@
+// A bridge from the benchmark to a store with a protocol of its own. It answers Redis' GET and SET by calling execute.
+// Change only execute.go. docs/your-store.md has the steps.
+package main
+
+import (
+	"errors"
+	"flag"
+	"io"
+	"log"
+	"net"
+	"strings"
+	"time"
+)
+
+// retryPause keeps a connection from dialling a failed server in a tight loop.
+const retryPause = 10 * time.Millisecond
+
+func main() {
+	address := flag.String("listen", "127.0.0.1:6379", "the address and port to listen on")
+	servers := flag.String("servers", "127.0.0.1:8080", "the servers' addresses, with commas")
+	flag.Parse()
+	listener, err := net.Listen("tcp", *address)
+	if err != nil {
+		log.Fatal(err)
+	}
+	for {
+		connection, err := listener.Accept()
+		if err != nil {
+			log.Fatal(err)
+		}
+		go serve(connection, strings.Split(*servers, ","))
+	}
+}
+
+func serve(connection net.Conn, servers []string) {
+	defer connection.Close()
+	pipelines := newPipelines(connection)
+	lastFailure := ""
+	for pipelines.receive() {
+		err := execute(servers, pipelines)
+		if pipelines.ended != nil {
+			break
+		}
+		if err == nil {
+			err = errors.New("execute has returned before pipelines.Next was false")
+		}
+		if err.Error() != lastFailure {
+			lastFailure = err.Error()
+			log.Print(err)
+		}
+		pipelines.fail(err)
+		time.Sleep(retryPause)
+	}
+	if !errors.Is(pipelines.ended, io.EOF) {
+		log.Print(pipelines.ended)
+	}
+}

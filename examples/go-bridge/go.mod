@@ -1,0 +1,3 @@
+module example/store
+
+go 1.18
