@@ -112,10 +112,11 @@ def _servers_table(summary: Summary) -> Table:
             page.number(f"{sum(unknown.values()):,}", sum(unknown.values())),
         ]
 
+    behind_bridges = " All servers behind the bridges count as one." if deployment.bridged_servers(summary) else ""
     return Table(
         key="servers",
         title="Servers",
-        note="Rates and shares are of the measured window, counts of the whole run.",
+        note="Rates and shares are of the measured window, counts of the whole run." + behind_bridges,
         columns=[
             Column("server", "", "number"),
             Column("address"),

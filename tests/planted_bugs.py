@@ -38,13 +38,15 @@ def description(directory: Path, is_replicated: bool, variant: str | None = None
     return path
 
 
-def try_load(name: str, store_words: list[str], members: int, logs: Path, programs: Path) -> results.Result:
-    subject = loads.Subject(members, is_durable=True, tells_roles=True, has_deletes=True)
+def try_load(name: str, store_words: list[str], members: int, logs: Path, programs: Path, has_bridge: bool = False) -> results.Result:
+    subject = loads.Subject(members, is_durable=not has_bridge, tells_roles=not has_bridge, has_deletes=not has_bridge)
     load = next(load for load in loads.loads(subject) if load.name == name)
     place = ["--local", "--bin-dir", str(programs), *["--isolate"] * load.cuts_links]
     execution = Execution(installation.LAUNCHER, [*store_words, *place, *load.words, FOR_CHECK], logs, programs)
     execution.execute(lambda _: None)
-    return results.judge(execution.outcome(), (logs / COMPLAINTS).read_text(), members > 1)
+    complaints = (logs / COMPLAINTS).read_text()
+    result = results.judge(execution.outcome(), complaints, members > 1)
+    return results.through_bridge(result, execution.outcome(), complaints) if has_bridge else result
 
 
 def try_variant(variant: str, load: str, directory: Path, programs: Path) -> results.Result:

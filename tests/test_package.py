@@ -148,6 +148,14 @@ def test_the_users_store_is_measured_and_compared(user: User) -> None:
     assert "| go-map (build" in user.batchkv("study", "stores", *stores, "--rounds", 1, "--no-trials", "--", *BY_COUNT, *FEW_RECORDS)
 
 
+@pytest.mark.skipif(not shutil.which("go"), reason="go is missing: apt-get install golang-go")
+def test_the_example_with_a_bridge_is_written_whole(user: User) -> None:
+    user.batchkv("example", "go-bridge")
+    subprocess.run(["go", "build", "-o", "bin/", "./..."], cwd=user.directory / "examples/go-bridge", check=True)
+    store = ("--store", "examples/go-bridge/store.toml")
+    assert "behind bridges" in user.batchkv("run", 2, 1, "--local", "--no-plots", *store, *BY_COUNT, *FEW_RECORDS)
+
+
 def test_a_study_and_its_report(user: User) -> None:
     user.batchkv("study", "course", *shortened("course"), "--local")
     study = user.directory / "studies/course"

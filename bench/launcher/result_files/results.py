@@ -23,6 +23,7 @@ from bench.launcher.machines import scripts
 from bench.launcher.machines.shell import COPY_SECS, Shell
 from bench.launcher.machines.shell import unpack as unpack
 from bench.launcher.result_files.run_record import write_whole
+from plots.deployment import bridged_servers
 from plots.summary import Summary
 
 # No run is started with less free space than this: its files need far less.
@@ -184,6 +185,8 @@ def closing_lines(summary_file: Path) -> list[str]:
     except (OSError, ValueError, KeyError, TypeError):
         return []
     lines = [f"node{index} median {median:.0f} op/s" for index, median in enumerate(medians)]
+    if len(bridged_servers(summary)) > 1:  # the only median is that of all servers together
+        lines = []
     if abs(summary.get("ops_per_sec", sum(medians)) - sum(medians)) >= 1:
         lines.insert(0, RATES_NOTE)
     return [*lines, "", f"total {sum(medians):.0f} op/s"]

@@ -273,3 +273,33 @@ def test_a_bug_of_expiry_names_the_time_to_live(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(check, "_run", lambda _: (Outcome(1, Path("absent"), [], summary), ""))
     assert "time to live" in check._try(loads.EXPIRY, 1).text
     assert "time to live" not in check._try(loads.CONTRACT, 1).text
+
+
+FAILED_BRIDGE = FAILED_SERVER | {"role": "bridge", "node": "node1"}
+HAS_STOPPED = SOUND | {"findings": found("failed"), "has_store_failed": True}
+
+
+def breach(came: str) -> dict:
+    return {"kind": "contract", "role": "client", "node": "node1", "reason": "", "message": f"The store must x.\n  came   {came}"}
+
+
+@pytest.mark.parametrize(
+    ("failures", "summary", "status", "is_inconclusive"),
+    [
+        ([], SOUND, PASSED, False),
+        ([], HAS_STOPPED, BUG, False),
+        ([FAILED_BRIDGE], HAS_STOPPED, NOT_TRIED, True),
+        ([FAILED_BRIDGE], SOUND, NOT_TRIED, True),
+        ([FAILED_BRIDGE], SOUND | {"findings": found("lost-writes")}, BUG, False),
+        ([FAILED_SERVER, FAILED_BRIDGE], HAS_STOPPED, BUG, False),
+        ([], SOUND | {"findings": found("unknown"), "has_hang_ups": True}, NOT_TRIED, True),
+        ([breach("nothing for 1.5 s")], None, NOT_TRIED, True),
+        ([breach("$0\\r\\n\\r\\n")], None, BUG, False),
+    ],
+)
+def test_silence_behind_a_bridge_is_a_bug_only_if_a_new_bridge_meets_it_too(
+    failures: list[dict], summary: dict | None, status: str, is_inconclusive: bool
+) -> None:
+    outcome = Outcome(1, Path(), failures, summary)
+    result = results.through_bridge(results.judge(outcome, "", has_members=False), outcome, "")
+    assert (result.status, bool(result.inconclusive_reason)) == (status, is_inconclusive)

@@ -191,13 +191,13 @@ impl ResourceUse<'_> {
         let share = percent(bridge_cores / (bridge_cores + other_cores));
         if bridge_cores > other_cores {
             let text = format!(
-                "the bridge, which takes {share} of the run's time on {}",
-                full.text
+                "the bridge, which has {share} of the run's CPU time on a full machine ({})",
+                node.name
             );
             return Bottleneck::new(Resource::BridgeCpu, text);
         }
         let text = format!(
-            "{}; the bridge takes {share} of the run's time on it",
+            "{}; the bridge has {share} of the run's CPU time there",
             full.text
         );
         Bottleneck::new(full.kind, text)
@@ -357,6 +357,32 @@ mod tests {
                 ..ResourceUse::default()
             }
             .bottleneck();
+            assert!(
+                found.kind == kind && found.text.contains(words),
+                "{found:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_bridge_is_no_other_program_and_limits_a_machine_that_it_mostly_fills() {
+        for (client_cores, bridge_cores, kind, words) in [
+            (4.0, 12.0, Resource::BridgeCpu, "the bridge, which has 75 %"),
+            (12.0, 4.0, Resource::ClientCpu, "the bridge has 25 %"),
+        ] {
+            let mut client = node(Role::Client, 16.0, 0.0);
+            client.usage.process_cpu_secs = client_cores;
+            let bridge = BridgeCpu {
+                node: client.name.clone(),
+                user_cores: bridge_cores,
+                ..BridgeCpu::default()
+            };
+            let used = ResourceUse {
+                nodes: &[client, node(Role::Server, 5.0, 0.0)],
+                bridges: &[bridge],
+                ..ResourceUse::default()
+            };
+            let found = used.bottleneck();
             assert!(
                 found.kind == kind && found.text.contains(words),
                 "{found:?}"

@@ -99,8 +99,13 @@ impl ConnectionAdvice {
         }
         let load = Load::of(run)?;
         let open = load.used_connections();
+        let peer = if used.bridges.is_empty() {
+            "each server"
+        } else {
+            "its bridge"
+        };
         let state = format!(
-            "{open} from each client to each server, for {} in flight",
+            "{open} from each client to {peer}, for {} in flight",
             counted_operations(load.in_flight)
         );
         let store_cores = server_cpu::busiest(used.server_cpu).map(|it| it.cores());

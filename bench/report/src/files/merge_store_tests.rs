@@ -297,3 +297,88 @@ fn more_connections_are_not_advised_where_something_else_is_the_limit() {
         Value::Null
     );
 }
+
+/// Writes the run with a bridge, whose threads use these cores.
+fn bridged(store: StoreRun, bridge_threads: &'static [f64], test: &str) -> Run {
+    let store = StoreRun {
+        flags: &[("hosts", "bridge://kv:1")],
+        ..store
+    };
+    let bridge = StoreRun {
+        threads: bridge_threads,
+        ..store
+    };
+    let run = store.write(test);
+    let client = fs::read_dir(&run.0).unwrap().find_map(|entry| {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        name.strip_prefix("client-").map(str::to_owned)
+    });
+    let node = client.unwrap();
+    fs::write(
+        run.0.join(format!("bridge-resources-{node}.csv")),
+        bridge.resources(),
+    )
+    .unwrap();
+    fs::write(
+        run.0.join(format!("bridge-threads-{node}.csv")),
+        bridge.thread_log(),
+    )
+    .unwrap();
+    run
+}
+
+#[test]
+fn a_bridge_is_the_limit_only_if_it_is_busier_than_the_store() {
+    for (store_threads, bridge_threads, kind, words) in [
+        (
+            &[0.3][..],
+            &[0.1, 0.95][..],
+            "bridge-cpu",
+            "a thread of the bridge of",
+        ),
+        (
+            &[1.0],
+            &[0.1, 0.95],
+            "server-cpu",
+            "the thread t1 of server 0",
+        ),
+        (
+            &[0.3],
+            &[0.25; 4],
+            "unknown",
+            "perhaps a lock in the bridge of",
+        ),
+        (&[0.3], &[0.3], "unknown", "neither a full link"),
+    ] {
+        let store = StoreRun {
+            threads: store_threads,
+            ..WAITING
+        };
+        let (text, summary) = merged(&bridged(store, bridge_threads, "bridge-limit"));
+        assert_eq!(summary["bottleneck"]["kind"], kind, "{text}");
+        assert!(text.contains(words), "{words}: {text}");
+        let cores: f64 = bridge_threads.iter().sum();
+        assert!(text.contains(&format!("used {cores:.2} cores: ")), "{text}");
+        assert!(text.contains("the latencies include it"), "{text}");
+    }
+}
+
+#[test]
+fn a_failed_bridge_is_the_cause_unless_a_server_has_failed_too() {
+    let run = bridged(WAITING, &[0.1], "bridge-failure");
+    let failure = |role: &str| json!({"node": "node1", "role": role, "reason": "failed"});
+    for (failures, is_blamed) in [
+        (vec![failure("client"), failure("bridge")], true),
+        (vec![failure("server"), failure("bridge")], false),
+        (vec![failure("client")], false),
+    ] {
+        let record = json!({ "failures": failures });
+        fs::write(run.0.join("run.json"), record.to_string()).unwrap();
+        let (text, _) = merged(&run);
+        assert_eq!(
+            text.contains("- The bridge of node1 failed"),
+            is_blamed,
+            "{text}"
+        );
+    }
+}
