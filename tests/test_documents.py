@@ -181,6 +181,7 @@ KNOWN = {
     "./test.sh": lambda *_: help_text("./test.sh"),
     "bench/": measurement,
     "env CGO_ENABLED=0 go build": ignored,  # tests/test_own_store.py
+    "env -C examples/go-bridge": ignored,  # tests/test_bridge.py
     "cargo bench": ignored,
     "cargo build": ignored,  # tests/test_first_run.py
     "cargo doc": ignored,  # test.sh

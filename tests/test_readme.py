@@ -40,6 +40,8 @@ def test_a_command_works_with_its_defaults(command: str, shell: UserShell, tmp_p
     script, *words = shlex.split(command.removeprefix("sudo "))
     if script == "./run-cluster.sh":
         run_cluster(shell, words)
+    elif words[0] == "check":
+        assert "No bug was found" in shell.study(*words)
     else:
         run_study(shell, words)
 

@@ -438,7 +438,7 @@ fn a_server_and_its_client_are_one_machine_among_several() {
         run.write_client(client, &results);
     }
     let clients = read_clients(&run.0, &mut Vec::new()).unwrap();
-    let found = machines(&clients, &run.merge().summary);
+    let found = machines(&clients, &run.merge().summary, &[]);
     // Each program uses one core.
     let cores: Vec<f64> = found.iter().map(|it| it.own_cores).collect();
     assert_eq!(cores, [2.0, 2.0]);
