@@ -211,6 +211,23 @@ def test_each_kind_of_command_has_a_cpu_time(tmp_path: Path) -> None:
 
 @needs_programs
 @pytest.mark.full
+@pytest.mark.skipif(not shutil.which("go"), reason="go is not installed")
+def test_the_plain_client_and_the_bridge_each_have_a_rate(tmp_path: Path) -> None:
+    short = replace(sections.BRIDGE, flags="--tasks 8 --records 1000 --secs 1", loads={"small": "--batch-size 16"}, rounds=1)
+    (row,) = table_of(short, tmp_path)
+    assert number(row["plain client"]) > 0 and number(row["through the bridge"]) > 0
+
+
+def test_the_last_lines_of_checks_and_the_counts_of_planted_bugs_become_rows() -> None:
+    printed = ["Not tried: expiry.\nNo bug was found in 9 loads. That is no proof: x.\n", "A bug showed in: pause, cut.\n"]
+    rows = replace(sections.CHECKS, stores=("a", "b")).rows([{"secs": 1, "printed": text} for text in printed])
+    assert [row["result"] for row in rows] == ["no bug in 9 loads", "a bug in pause, cut"]
+    counts = "one-bug    races   3 of 3  BUG: 1 of 2  gets\n  a second line\nanother    races   2 of 3  passed: x\n"
+    assert sections.PlantedBugs("", 3).rows(counts) == [{"load": "`races`", "bugs": "2", "runs that found their bug": "5 of 6"}]
+
+
+@needs_programs
+@pytest.mark.full
 @pytest.mark.skipif(not shutil.which("chromium"), reason="chromium is not installed")
 @pytest.mark.all_formats
 def test_a_report_and_a_chart_become_pictures(tmp_path: Path) -> None:

@@ -1,7 +1,7 @@
 """Measures every figure of bench/RESULTS.md on this machine, writes its tables, and draws the pictures of all documents.
 
-It takes about two hours on two cores, in which nothing else should run.
-It needs Redis, Valkey, memcached, memtier_benchmark and Chromium in PATH, and asks sudo for emulated links and small disks.
+It takes about two and a half hours on two cores, in which nothing else should run.
+It needs Redis, Valkey, memcached, etcd, memtier_benchmark, Go and Chromium in PATH, and asks sudo for emulated links and small disks.
 The runs' files are in studies/results-COMMIT. The same command resumes an interrupted measurement.
 """
 
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import re
 import shutil
 import signal
@@ -59,6 +60,9 @@ def _publish(bin_dir: Path | None) -> None:
     page.check_blocks(PAGE.read_text(encoding="utf-8"), ["machine", *(section.name for section in SECTIONS)])
     if missing := [f"{program} is not in PATH: {cure}" for program, cure in PROGRAMS.items() if not shutil.which(program)]:
         raise UsageError("\n".join(missing))
+    # The stores in tests/stores need the tests' packages in their python3.
+    python = tools.ensure_venv(installation.SOURCES / "tests" / "requirements.txt")
+    os.environ["PATH"] = f"{python.parent}{os.pathsep}{os.environ['PATH']}"
     programs = bin_dir.absolute() if bin_dir else tools.own_programs(BINARIES)
     commit = common_commit([_version(programs / name) for name in BINARIES])
     files = installation.SOURCES / "studies" / f"results-{commit}"

@@ -12,7 +12,7 @@ from bench.launcher.common import installation
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.programs import tools
 from bench.results.page import Row
-from bench.results.section import Data, run_script, run_study
+from bench.results.section import FOUND_BUG, Data, run_script, run_study
 
 DIRECTORY = installation.SOURCES / "docs" / "pictures"
 WIDE_PIXELS = 1000
@@ -22,7 +22,7 @@ NARROW_PIXELS = 600
 @dataclass(frozen=True)
 class Pictures:
     name: str
-    sources: Mapping[str, Mapping[str, str]]  # for each command: its pictures' names, and their files among its results
+    sources: Mapping[str, Mapping[str, str]]  # for each command: its pictures' names, and a glob for each among its results
 
     def commands(self) -> list[str]:
         return list(self.sources)
@@ -33,9 +33,13 @@ class Pictures:
             script, *words = shlex.split(command)
             if script == "./run-cluster.sh":
                 run_script([str(installation.SOURCES / script), *words, *here, "--logs", str(files)])
+            elif words[0] == "check":
+                store = str(installation.SOURCES / words[1])
+                run_study(["check", store, "--studies", str(files), "--bin-dir", str(programs), *words[2:]], codes=(FOUND_BUG,))
             else:
                 run_study([words[0], "--studies", str(files), *words[1:], *here])
-        return {name: str(files / file) for pictures in self.sources.values() for name, file in pictures.items()}
+        patterns = {name: pattern for pictures in self.sources.values() for name, pattern in pictures.items()}
+        return {name: str(next(files.glob(pattern), files / pattern)) for name, pattern in patterns.items()}
 
     def rows(self, data: Data) -> list[Row]:
         if missing := [file for file in data.values() if not Path(file).is_file()]:

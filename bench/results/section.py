@@ -14,6 +14,8 @@ from bench.launcher.common.errors import LaunchError
 from bench.results.page import Row
 
 ROUNDS = 3
+# The exit code of the study `check` after a bug.
+FOUND_BUG = 1
 # A section's measurements, in the types of JSON.
 Data = Any
 
@@ -38,12 +40,12 @@ def as_root() -> list[str]:
     return [] if os.geteuid() == 0 else ["sudo"]
 
 
-def run_study(words: Sequence[str], prefix: Sequence[str] = ()) -> None:
-    run_script([*prefix, str(installation.SOURCES / "run-study.sh"), *words])
+def run_study(words: Sequence[str], prefix: Sequence[str] = (), codes: Sequence[int] = (0,)) -> None:
+    run_script([*prefix, str(installation.SOURCES / "run-study.sh"), *words], codes=codes)
 
 
-def run_script(command: Sequence[str], output: TextIO | None = None) -> None:
-    """Runs a script, with its output in this file or on the terminal. Raises a LaunchError if it fails."""
+def run_script(command: Sequence[str], output: TextIO | None = None, codes: Sequence[int] = (0,)) -> None:
+    """Runs a script, with its output in this file or on the terminal. Raises a LaunchError unless it ends with one of the codes."""
     with subprocess.Popen(command, stdout=output) as script:
         try:
             code = script.wait()
@@ -53,5 +55,5 @@ def run_script(command: Sequence[str], output: TextIO | None = None) -> None:
                 script.terminate()
             script.wait()
             raise
-    if code != 0:
+    if code not in codes:
         raise LaunchError(f"{shlex.join(command)} ended with {code}: see {output.name if output else 'above'}")

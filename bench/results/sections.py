@@ -6,6 +6,8 @@ from dataclasses import replace
 
 from bench.launcher.other_stores.known_stores import STORES, Store
 from bench.results import client_series, run_series, store_series
+from bench.results.bridge import BridgeSeries
+from bench.results.bug_search import Checks, PlantedBugs
 from bench.results.client_series import ClientSeries
 from bench.results.generators import SHORT_PIPELINES, GeneratorSeries, Load
 from bench.results.known_delays import KNOWN_DELAYS
@@ -25,10 +27,12 @@ PROGRAMS = {
     "memtier_benchmark": "build it from https://github.com/RedisLabs/memtier_benchmark",
     "valkey-server": "micromamba install --channel conda-forge valkey-server",
     "memcached": "sudo apt-get install memcached",
+    "etcd": "sudo apt-get install etcd-server",
+    "go": "sudo apt-get install golang-go",
     "chromium": "sudo apt-get install chromium",
 }
 SINGLE_STORES = "batchkv batchkv-resp redis valkey memcached"
-REPLICATED_STORES = "batchkv-replicated redis-replicated"
+REPLICATED_STORES = "batchkv-replicated redis-replicated etcd-replicated"
 SHORT_RUN = "--records 100000 --secs 3 --warmup-secs 1"
 
 M510 = Rehearsal("m510", "-- --testbed m510")
@@ -138,13 +142,14 @@ def _with_flags(store: str, flags: str) -> Store:
     return replace(STORES[store], flags=f"{STORES[store].flags} {flags}")
 
 
-# Redis 8.8.0 refuses a few puts of this load although it may evict, which makes its run INVALID.
 FULL_CACHE = ClientSeries(
     "full-cache",
     "batchkv-client --cache --workload C --tasks 4 --in-flight 1024 --rate 250000 --warmup-secs 15 --secs 3",
     {"a full cache": "--key-prefix a", "then other keys with larger values": "--key-prefix b --value-bytes 1000"},
     {
         "batchkv": _with_flags("batchkv", "--max-memory 48MiB --when-full evict"),
+        "Redis, `allkeys-lru`": _with_flags("redis", "--maxmemory 48mb --maxmemory-policy allkeys-lru"),
+        "Redis, `allkeys-lfu`": _with_flags("redis", "--maxmemory 48mb --maxmemory-policy allkeys-lfu"),
         "Valkey, `allkeys-lru`": _with_flags("valkey", "--maxmemory 48mb --maxmemory-policy allkeys-lru"),
         "Valkey, `allkeys-lfu`": _with_flags("valkey", "--maxmemory 48mb --maxmemory-policy allkeys-lfu"),
     },
@@ -192,6 +197,17 @@ EVENTS = RunSeries(
     run_series.pauses,
 )
 
+BRIDGE = BridgeSeries(
+    "bridge",
+    "--tasks 8 --records 100000 --secs 3",
+    {"large batches": "--batch-size 1024", "small batches": "--batch-size 128", "no batches": "--batch-size 1"},
+    connections=8,
+)
+
+CHECKS = Checks(
+    "checks", ("tests/stores/single.toml", "tests/stores/raft.toml", "batchkv-replicated", "etcd-replicated", "redis-replicated-async")
+)
+
 PICTURES = Pictures(
     "pictures",
     {
@@ -203,6 +219,9 @@ PICTURES = Pictures(
             "sweep.png": "sweep/throughput-batch-size.png"
         },
         "./run-study.sh knee --p99 5ms -- --store redis --records 100000 --secs 3": {"knee.png": "knee/knee.png"},
+        "./run-study.sh check tests/stores/raft.toml --server-args leader-reads-its-copy": {
+            "violation.png": "check/*/latest/violation.png"
+        },
     },
 )
 
@@ -225,5 +244,8 @@ SECTIONS: tuple[Section, ...] = (
     FAILOVER,
     EVENTS,
     KNOWN_DELAYS,
+    BRIDGE,
+    CHECKS,
+    PlantedBugs("planted-bugs", runs=3),
     PICTURES,
 )

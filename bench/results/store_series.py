@@ -11,6 +11,7 @@ from pathlib import Path
 
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.other_stores.known_stores import STORES
+from bench.launcher.other_stores.store_description import placeholders
 from bench.results.page import Row
 from bench.results.section import Data, run_study
 from plots.units import ops_text
@@ -51,7 +52,7 @@ class StoreSeries:
 
 def speed(store: str, study: Data) -> Row:
     row = _row(store, study)
-    threads, client = _configuration(row["form"])
+    threads, client = _configuration(store, row["form"])
     rates = {name: (middle, lowest, highest) for name, middle, lowest, highest in study["bars"]}
     middle, lowest, highest = rates[store]
     redis = next(rate for name, (rate, *_) in rates.items() if name.startswith("redis"))
@@ -90,8 +91,10 @@ def _row(store: str, study: Data) -> Row:
     return next(row for row in study["table"] if row["store"] == store)
 
 
-def _configuration(form: str) -> tuple[str, str]:
+def _configuration(store: str, form: str) -> tuple[str, str]:
     """The store's threads and the client's settings, from a text like `single commands, 1 store thread, 32 tasks`."""
+    if "threads" not in placeholders([STORES[store].flags]):
+        return "its default", form
     found = re.fullmatch(r"(.*), (\d+) store threads?(.*)", form)
     if not found:
         raise LaunchError(f"{form!r} does not name the store's threads")

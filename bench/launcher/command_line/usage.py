@@ -53,7 +53,9 @@ Another store:
                          protocol = "redis"
                          command = "./server --bind {{address}} --port {{port}}"
                        With members = 3 the servers are replicas in place of shards, as are those
-                       of redis-replicated and the like
+                       of redis-replicated and the like. Servers with a protocol of their own need
+                         bridge = "./bridge -listen {{host}} -servers {{hosts}}"
+                       which runs beside each client: see docs/bridges.md
   --down-after-ms MS   the timeout after which their sentinels fail over (default: 5000)
   --target URL         a store that runs already, like redis://kv:6379; all nodes are clients. For a
                        running batchkv write --servers 0 --hosts HOST:PORT,...

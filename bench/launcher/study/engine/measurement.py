@@ -87,7 +87,7 @@ def summary_of(outcome: Outcome, words: list[str], files: Path) -> Summary:
         raise LaunchError(failed)
     if outcome.exit_code == NOT_VALID and "--fail-on-doubt" in words and (doubted := caveats.doubted([summary])):
         raise LaunchError(f"--fail-on-doubt: a run's {doubted} cannot be trusted, see {files / 'output.log'}")
-    if outcome.has_failed_server:
+    if outcome.has_failed_server or outcome.has_failed_bridge:
         if summary["verdict"] != "INVALID" or summary.get("events"):
             raise LaunchError(failed)
         complain(failed)

@@ -35,7 +35,7 @@ FULL = f"""\
 Usage: {STUDY} STUDY [AXIS=VALUES...] [flags] [-- flags of {RUN_NAME}]
 
 Runs the benchmark over a grid of flags with repetitions, and writes studies/NAME/report.html.
-A study goes on if you log out. To resume an interrupted study, type the same command again.
+A study goes on if you log out. To resume an interrupted grid, type the same command again.
 A flag of a run may stand on either side of --, unless the study has a flag of that name.
 
 Studies for a course report:
@@ -83,7 +83,7 @@ Axes:
   theta=0..1.2+0.2       a range with a step
   'tasks=1..256*2'       a range with a factor; the quotes hide the star from the shell
   server-threads=1,2,4   --threads of each server
-  store=redis,mine.toml  other stores; for one store, put --store mine.toml after --
+  store=redis,mine.toml  other stores; for one store, give --store mine.toml
   audit=yes,no           a switch
   split=1+1,2+6          servers and clients in pairs
   'client-args=--verify;--no-verify'
