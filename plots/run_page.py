@@ -113,7 +113,8 @@ def _replicas(directory: Path, summary: Summary) -> int:
 
 def _result(summary: Summary) -> str:
     if summary["verdict"] == "INVALID":
-        return "The figures below are wrong, or not proven. Do not quote them."
+        bridge = " A finding about the store may also come from the bridge or its client library."
+        return "The figures below are wrong, or not proven. Do not quote them." + (bridge if deployment.bridged_servers(summary) else "")
     doubted = caveats.doubted([summary])
     sound = f"The figures are sound: the checks found no fault in {summary['measured_secs']:g} measured seconds."
     return " ".join([*findings.limits(summary), f"In doubt: {doubted}." if doubted else sound])
@@ -134,8 +135,10 @@ def store_sentences(summary: Summary) -> list[str]:
     if summary.get("bridge_cpu"):
         said.append(
             f"The clients reached the store through bridges, which used {deployment.bridge_cores(summary):.2f} cores. "
-            "All latencies include the bridge. Each server's rate is not known."
+            "All latencies include the bridge."
         )
+    if len(deployment.bridged_servers(summary)) > 1:
+        said.append("The bridges chose the servers, so each server's rate is not known.")
     if advice := summary.get("connection_advice"):
         said.append(f"Connections: {advice['text']}.")
     return said

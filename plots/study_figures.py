@@ -188,13 +188,12 @@ def scaling(data: Study) -> Drawn:
         ideal = sorted((row.servers, row.ideal) for row in tops)
         axes.plot(*zip(*ideal, strict=True), "--", color=INK, label="ideal")
         ceiling = sorted((row.servers, row.ceiling) for row in tops if row.ceiling)
-        axes.plot([x for x, _ in ceiling], [y for _, y in ceiling], ":", color=INK, label=CEILING)
+        caption = f"Ideal: each server is as fast as with {reference.name}."
+        if ceiling:
+            axes.plot([x for x, _ in ceiling], [y for _, y in ceiling], ":", color=INK, label=CEILING)
+            caption += " Skew's ceiling: the throughput limit if the hottest server runs at that rate."
         curves.scale_rates(axes, points, data.scale)
         curves.add_legend(figure, points, "servers")
-        caption = (
-            f"Ideal: each server is as fast as with {reference.name}. Skew's "
-            "ceiling: the throughput limit if the hottest server runs at that rate."
-        )
         yield Picture(file_name("scaling", name), titled("Scaling", name), caption, points), figure
 
 

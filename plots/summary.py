@@ -70,6 +70,7 @@ class Summary(TypedDict, total=False):
     has_hang_ups: bool
     has_error_replies: bool
     has_store_failed: bool
+    has_wrong_order: bool
     has_partial_audit: bool
     # The launcher adds these.
     events: list[dict[str, Any]]

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import test_ssh
 from planted_bugs import STORES, description, try_load
-from support import ANSWERS, CHECKOUT, PROGRAMS, Launcher
+from support import ANSWERS, CHECKOUT, NO_TIME_LIMIT, PROGRAMS, Launcher
 from test_check import cuts
 from test_deployments import rules
 from test_own_store import BY_TIME, CHECKS, LOAD, LOCAL, SMALL, summary_of
@@ -31,23 +31,28 @@ SERVER, BRIDGE = "server/main.go", "bridge/execute.go"
 Change = tuple[str, str, str]
 CALL = "\t\tresponses, err := client.Execute(requests)\n"
 APPLY = "\tdefer store.lock.Unlock()\n"
-# The contract and the load need fewer operations than this, and so does the probe through a new bridge.
-OPERATIONS_BEFORE_FAULT = 2000
+# The contract and the load need fewer operations than this, and so does the recheck through a new bridge.
+OPERATIONS_BEFORE_FAULT = 600
 
 
-def later(file: str, after: str, statement: str, imported: str = "") -> list[Change]:
+def after_some_operations(file: str, after: str, statement: str, imported: str = "") -> list[Change]:
     """Changes that execute a statement in each call, once the program has had some operations."""
     counted = f"if atomic.AddInt64(&seen, int64(len(requests))) > {OPERATIONS_BEFORE_FAULT} {{ {statement} }}\n"
     imports = "".join(f'import "{name}"\n' for name in ("sync/atomic", imported) if name)
     return [(file, after, after + counted), (file, "package main\n", f"package main\n{imports}"), (file, "", "var seen int64\n")]
 
 
-BRIDGE_EXITS = later(BRIDGE, CALL, "os.Exit(3)", "os")
-BRIDGE_HANGS = later(BRIDGE, CALL, "select {}")
-SERVER_EXITS = later(SERVER, APPLY, 'log.Fatal("last words")')
-SERVER_HANGS = later(SERVER, APPLY, "select {}")
+BRIDGE_EXITS = after_some_operations(BRIDGE, CALL, "os.Exit(3)", "os")
+BRIDGE_HANGS = after_some_operations(BRIDGE, CALL, "select {}")
+SERVER_EXITS = after_some_operations(SERVER, APPLY, 'log.Fatal("last words")')
+SERVER_HANGS = after_some_operations(SERVER, APPLY, "select {}")
 EXITS_AT_ERROR = [(BRIDGE, CALL, f"{CALL}if err != nil {{ panic(err) }}\n")]
-SERVER_IGNORES_UPDATES = [(SERVER, "store.records[request.Key] = request.Value", "if len(request.Key) > 4 || store.records[request.Key] == nil { store.records[request.Key] = request.Value }")]
+NEW_CLIENT = "\t\tclient.servers = append("
+LIBRARY_TIMES_OUT = [("kv/client.go", NEW_CLIENT, f"connection.SetDeadline(time.Now().Add(8 * time.Second))\n{NEW_CLIENT}")]
+STORE = "store.records[request.Key] = request.Value"
+# The keys of the contract are longer than those of the load.
+SERVER_IGNORES_UPDATES = [(SERVER, STORE, f"if len(request.Key) > 4 || store.records[request.Key] == nil {{ {STORE} }}")]
+SERVER_PUTS_LAST = [(SERVER, STORE, f"defer func(request kv.Request) {{ {STORE} }}(request)")]
 
 
 def example(directory: Path, changes: list[Change] | None = None) -> str:
@@ -86,7 +91,7 @@ def test_the_example_passes_all_checks_and_the_report_has_its_bridges(real: Laun
     assert real.processes() == []
 
 
-def test_a_bridge_that_computes_for_each_operation_is_named_with_its_cpu_time(real: Launcher, tmp_path: Path) -> None:
+def test_the_cpu_time_of_a_bridge_counts_for_neither_client_nor_server(real: Launcher, tmp_path: Path) -> None:
     spins = [
         (BRIDGE, CALL, f"{CALL}for range requests {{ sha256.Sum256(make([]byte, 1<<20)) }}\n"),
         (BRIDGE, "package main\n", 'package main\nimport "crypto/sha256"\n'),
@@ -109,7 +114,7 @@ def test_a_bridge_is_copied_over_ssh(flags: tuple[str, ...], real: Launcher, nod
     assert test_ssh.left_behind(real) == []
 
 
-def test_events_reach_the_servers_and_the_audit_finds_the_lost_writes(real: Launcher, tmp_path: Path) -> None:
+def test_gets_miss_after_a_restart_that_loses_the_records(real: Launcher, tmp_path: Path) -> None:
     events = ("--event", "0.2s pause 1 0.3s and 1s kill 0 and 1.2s restart", "--secs", "3", "--warmup-secs", "0")
     summary = summary_of(real, "2", "2", "--store", example(tmp_path), *LOCAL, *CHECKS, *events, code=1)
     assert [event["took"] for event in summary["events"]] == [True] * 3
@@ -132,8 +137,14 @@ def test_a_failed_bridge_is_no_bug_of_the_store(changes: list[Change], words: st
 
 @pytest.mark.parametrize(
     ("changes", "words"),
-    [(SERVER_EXITS + EXITS_AT_ERROR, "last words"), (SERVER_HANGS, "no answer came"), (SERVER_IGNORES_UPDATES, "may also be in the bridge")],
-    ids=["exits and ends the bridge", "hangs", "ignores updates"],
+    [
+        (SERVER_EXITS + EXITS_AT_ERROR, "last words"),
+        (SERVER_HANGS, "no answer came"),
+        (SERVER_HANGS + LIBRARY_TIMES_OUT, "could not be read"),
+        (SERVER_IGNORES_UPDATES, "or in the bridge"),
+        (SERVER_PUTS_LAST, "or in the bridge"),
+    ],
+    ids=["exits and ends the bridge", "hangs", "hangs behind a timeout", "ignores updates", "reorders a pipeline"],
 )
 def test_a_bug_of_the_store_shows_through_its_bridge(changes: list[Change], words: str, tmp_path: Path) -> None:
     result = try_load("races", ["--store", example(tmp_path, changes)], 1, tmp_path / "logs", PROGRAMS, has_bridge=True)
@@ -157,7 +168,10 @@ def test_a_bridge_that_never_connects_again_is_blamed_after_a_restart(real: Laun
 
 @pytest.mark.parametrize(
     ("changes", "role"),
-    [([("bridge/main.go", "\tflag.Parse()\n", '\tlog.Fatal("last words")\n')], "bridge"), ([(SERVER, APPLY, 'log.Fatal("last words")\n'), *EXITS_AT_ERROR], "server")],
+    [
+        ([("bridge/main.go", "\tflag.Parse()\n", '\tlog.Fatal("last words")\n')], "bridge"),
+        ([(SERVER, APPLY, 'log.Fatal("last words")\n'), *EXITS_AT_ERROR], "server"),
+    ],
     ids=["by itself", "because the server ends"],
 )
 def test_a_bridge_that_does_not_start_shows_the_log_of_the_cause(changes: list[Change], role: str, real: Launcher, tmp_path: Path) -> None:
@@ -166,9 +180,22 @@ def test_a_bridge_that_does_not_start_shows_the_log_of_the_cause(changes: list[C
     assert failed_roles(real) == {role} and real.processes() == []
 
 
+def test_a_server_with_its_own_protocol_and_no_bridge_gets_the_advice_to_add_one(real: Launcher, tmp_path: Path) -> None:
+    (tmp_path / "mine.toml").write_text(f'protocol = "redis"\ncommand = "{sys.executable} -m http.server -b {{address}} {{port}}"\n')
+    done = real.run("--store", str(tmp_path / "mine.toml"), *SMALL)
+    assert done.returncode == 1 and "needs a bridge" in done.stderr, done.stderr
+
+
+def test_a_placement_is_refused(real: Launcher, shell: UserShell, tmp_path: Path) -> None:
+    store = example(tmp_path)
+    done = real.run("2", "1", "--store", store, *SMALL, "--placement", "modulo")
+    assert done.returncode == 2 and "chooses the server of each key" in done.stderr, done.stderr
+    assert shell.study("skew", "--dry-run", "--local", "--store", store, codes=(2,)) == ""
+
+
 def test_the_course_runs_through_bridges(shell: UserShell, tmp_path: Path) -> None:
-    grid = ("split=1+1,2+2", "batch-size=64", "tasks=2", "--repetitions", "1", "--pause", "0")
-    shell.study("course", *grid, "--secs", "600", "--warmup-secs", "0", "--", "--local", "--store", example(tmp_path), "--records", "1000", *ANSWERS)
+    grid = ("split=1+1,2+2", "batch-size=64", "tasks=2", "--repetitions", "1", "--pause", "0", *NO_TIME_LIMIT)
+    shell.study("course", *grid, "--", "--local", "--store", example(tmp_path), "--records", "1000", *ANSWERS)
     runs = [read_json(path) for path in shell.studies.glob("course/runs/*/latest/summary.json")]
     assert {(run["clients"], run["flags"]["hosts"].count(",") + 1) for run in runs} == {(1, 1), (2, 2)}
     page = (shell.studies / "course/report.html").read_text()
@@ -195,8 +222,11 @@ def test_members_behind_a_bridge_outlast_a_kill(tmp_path: Path) -> None:
 
 @pytest.mark.deployments
 @pytest.mark.xdist_group("nodes")
-def test_a_cut_over_ssh_stops_the_packets_of_a_bridge(real: Launcher, experiment: test_ssh.Experiment, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_cut_over_ssh_stops_the_packets_of_a_bridge(
+    real: Launcher, experiment: test_ssh.Experiment, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     experiment.host(real, monkeypatch)
-    summary = summary_of(real, "1", "1", "--no-plots", "--store", example(tmp_path), *LOAD, *BY_TIME, "--secs", "5", "--event", "1s cut 0|client0 2s")
+    events = ("--secs", "5", "--event", "1s cut 0|client0 2s")
+    summary = summary_of(real, "1", "1", "--no-plots", "--store", example(tmp_path), *LOAD, *BY_TIME, *events)
     (event,) = summary["events"]
     assert event["took"] and event["outage_secs"] > 1

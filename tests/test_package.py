@@ -149,7 +149,7 @@ def test_the_users_store_is_measured_and_compared(user: User) -> None:
 
 
 @pytest.mark.skipif(not shutil.which("go"), reason="go is missing: apt-get install golang-go")
-def test_the_example_with_a_bridge_is_written_whole(user: User) -> None:
+def test_the_package_has_all_files_of_the_example_with_a_bridge(user: User) -> None:
     user.batchkv("example", "go-bridge")
     subprocess.run(["go", "build", "-o", "bin/", "./..."], cwd=user.directory / "examples/go-bridge", check=True)
     store = ("--store", "examples/go-bridge/store.toml")

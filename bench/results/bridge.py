@@ -46,7 +46,7 @@ class BridgeSeries:
         return f"{self.flags} --connections {self.connections} --warmup-secs 1"
 
     def measure(self, programs: Path, files: Path) -> Data:
-        example = _built(files / "example")
+        example = _build_example(files / "example")
         data: dict[str, list[dict[str, float]]] = {title: [] for title in self.loads}
         for number in range(1, self.rounds + 1):
             for at, (title, flags) in enumerate(self.loads.items(), start=1):
@@ -71,7 +71,7 @@ class BridgeSeries:
         ]
 
 
-def _built(copy: Path) -> Path:
+def _build_example(copy: Path) -> Path:
     shutil.copytree(installation.SOURCES / EXAMPLE, copy, ignore=shutil.ignore_patterns("bin"))
     command = ["go", "build", "-buildvcs=false", "-o", "bin/", "./..."]
     if subprocess.run(command, cwd=copy, env=os.environ | {"CGO_ENABLED": "0"}, check=False).returncode != 0:

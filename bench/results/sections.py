@@ -142,16 +142,18 @@ def _with_flags(store: str, flags: str) -> Store:
     return replace(STORES[store], flags=f"{STORES[store].flags} {flags}")
 
 
+# With its default of 5 samples for an eviction, Redis 8.8.0 refuses a few puts of the second load, which makes its run INVALID.
 FULL_CACHE = ClientSeries(
     "full-cache",
     "batchkv-client --cache --workload C --tasks 4 --in-flight 1024 --rate 250000 --warmup-secs 15 --secs 3",
     {"a full cache": "--key-prefix a", "then other keys with larger values": "--key-prefix b --value-bytes 1000"},
     {
         "batchkv": _with_flags("batchkv", "--max-memory 48MiB --when-full evict"),
-        "Redis, `allkeys-lru`": _with_flags("redis", "--maxmemory 48mb --maxmemory-policy allkeys-lru"),
-        "Redis, `allkeys-lfu`": _with_flags("redis", "--maxmemory 48mb --maxmemory-policy allkeys-lfu"),
-        "Valkey, `allkeys-lru`": _with_flags("valkey", "--maxmemory 48mb --maxmemory-policy allkeys-lru"),
-        "Valkey, `allkeys-lfu`": _with_flags("valkey", "--maxmemory 48mb --maxmemory-policy allkeys-lfu"),
+        **{
+            f"{store.title()}, `{policy}`": _with_flags(store, f"--maxmemory 48mb --maxmemory-policy {policy} --maxmemory-samples 10")
+            for store in ("redis", "valkey")
+            for policy in ("allkeys-lru", "allkeys-lfu")
+        },
     },
     client_series.hit_rate,
     lambda share: f"{100 * share:.1f} %",

@@ -30,16 +30,26 @@ from bench.launcher.other_stores.store_description import filled
 from bench.launcher.programs import queries
 from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.supervision.program import Program, again
-from bench.launcher.supervision.supervisor import CONTRACT, NodeFailed
+from bench.launcher.supervision.supervisor import NodeFailed
+from plots.summary import Summary
 
 LOOPBACK = "127.0.0.1"
 PORTS_TRIED = 3
 BRIDGED_SERVERS = "--bridged-servers"
-# The exit code of `run-store --probe-store` if the bridge runs, but the store does not serve.
+# The exit code of `run-store --recheck-store` if the bridge runs, but the store does not serve.
 STORE_FAILS = 3
-# The time limit for that probe, after the bridge's start.
-PROBE_SECS = 60
+# The runner ends that recheck earlier by its own limits, unless its node hangs.
+RECHECK_SECS = 60
 KILL_SECS = 15
+# The exit code of a runner whose program still ran when the launcher killed it.
+KILLED = 137
+# These two follow the name of the bridge.
+STORE_SERVES = (
+    "has stopped serving, but the store still serves a new bridge. So the old one hangs, has lost its connections, replies "
+    "wrongly, or waits for a call that the store has left unanswered. If the store is slow, use a smaller --batch-size. "
+    "The client says: {seen}"
+)
+STORE_UNKNOWN = "has stopped serving, and a new bridge could not show whether the store is the cause: see {log}"
 
 
 class BridgedStore(DescribedStore):
@@ -77,19 +87,20 @@ class BridgedStore(DescribedStore):
     def bridges(self, sites: list[Site], hosts: Sequence[str]) -> tuple[Program, ...]:
         return tuple(self._bridge(sites, hosts, site) for site in sites[len(hosts) :])
 
-    def _bridge(self, sites: list[Site], hosts: Sequence[str], site: Site, is_probe: bool = False) -> Program:
+    def _bridge(self, sites: list[Site], hosts: Sequence[str], site: Site, is_recheck: bool = False) -> Program:
         """The bridge beside the client of `site`. `sites` are those of all nodes."""
         values = {
             "address": LOOPBACK,
             "port": site.bridge_port,
             "host": _bridge_host(site),
             "hosts": ",".join(hosts),
-            "index": site.node.index - len(hosts),
+            # A store may ignore a new bridge that has the id of the old one, as a source of duplicates.
+            "index": len(sites) - len(hosts) if is_recheck else site.node.index - len(hosts),
         }
-        restarts = int(is_probe)
+        restarts = int(is_recheck)
         command = [*site.wrapper, site.binary, "run-store", "--bridge", *self.address_flags([_bridge_host(site)])]
         command += ["--ready-secs", str(self.store.ready_secs), "--scratch", site.store_directory]
-        command += ["--only-listens", "--probe-store"] if is_probe else []
+        command += ["--only-listens", "--recheck-store"] if is_recheck else []
         command += ["--resources-file", f"{site.directory}/{again(restarts)}bridge-resources-{site.node.name}.csv"]
         command += ["--", *filled(self.store.bridge, values)]
         node = replace(site.node, role="bridge")
@@ -115,35 +126,47 @@ class BridgedStore(DescribedStore):
     def stop_bridges(self, servers: Servers, failures: list[NodeFailed]) -> list[NodeFailed]:
         supervisor = servers.supervisor
         found = []
-        only_clients_failed = all(failure.node.role == "client" for failure in failures)
-        unserved = (failure.node for failure in failures if only_clients_failed and _was_unserved(servers, failure))
-        client = next(unserved, None)
-        if client and supervisor.runs(replace(client, role="bridge")):
-            found += self._probe_store(servers, client)
+        # The end of a server or bridge would explain the clients' failures.
+        if all(failure.node.role == "client" for failure in failures):
+            found += self._recheck_for_first_unserved(servers, [failure.node for failure in failures])
         known = {failure.node for failure in (*failures, *found)}
-        others = [program.node for program in servers.plan.bridges if program.node not in known]
-        codes = supervisor.stop(others)
-        return [*found, *(supervisor.ended_badly(node, code) for node, code in codes.items() if code not in (0, STORE_FAILS))]
+        for node, code in supervisor.stop([program.node for program in servers.plan.bridges]).items():
+            if code != 0 and node not in known and not supervisor.restarts(node):
+                found.append(supervisor.ended_badly(node, code))
+        return found
 
-    def _probe_store(self, servers: Servers, client: Node) -> list[NodeFailed]:
-        """Replaces the bridge of a client that got no service, and tries the store through the new one.
+    def _recheck_for_first_unserved(self, servers: Servers, clients: list[Node]) -> list[NodeFailed]:
+        for client in clients:
+            summary = _summary_on_node(servers, client)
+            if _has_stopped_serving(summary) or summary.get("has_error_replies"):
+                return self._recheck_store(servers, client, summary)
+        return []
 
-        Returns a failure of the old bridge, unless the store fails the new one too.
+    def _recheck_store(self, servers: Servers, client: Node, summary: Summary) -> list[NodeFailed]:
+        """Replaces the bridge of a client that got silence or errors, and tries the store through the new one.
+
+        Returns a failure of the old bridge if that has stopped serving, unless the store fails the new one too.
         """
         supervisor = servers.supervisor
         site = _with_bridge_port(servers.shell_of(client), servers.site_of(client))
-        probe = self._bridge(servers.sites, servers.plan.hosts, site, is_probe=True)
-        replaced = supervisor.failure(probe.node, "probably hangs, or has lost its connections: the store still serves a new bridge")
-        in_doubt = supervisor.failure(probe.node, "or the store has stopped serving, and a new bridge could not try the store")
+        new = self._bridge(servers.sites, servers.plan.hosts, site, is_recheck=True)
         with suppress(LaunchError):  # it has just ended
-            supervisor.end(probe.node, "KILL")
-        supervisor.await_end(probe.node, KILL_SECS)
-        servers.start(probe)
-        code = supervisor.await_end(probe.node, self.ready_secs + PROBE_SECS)
+            supervisor.end(new.node, "KILL")
+        if (code := supervisor.await_end(new.node, KILL_SECS)) != KILLED:
+            return [supervisor.ended_badly(new.node, code)]
+        # Both have the last lines of the old bridge, which the supervisor forgets when the new one starts.
+        if_served = supervisor.failure(new.node, STORE_SERVES.format(seen=summary["reasons"][0].rstrip(".")))
+        if_unknown = supervisor.failure(new.node, STORE_UNKNOWN.format(log=f"{again(1)}kvsbridge-{client.name}.log"))
+        servers.start(new)
+        code = supervisor.await_end(new.node, self.ready_secs + RECHECK_SECS)
         if code == STORE_FAILS:
-            warn(str(supervisor.failure(probe.node, "was replaced, and the store does not serve the new bridge either")))
+            warn(str(supervisor.failure(new.node, "was replaced, and the store does not serve the new bridge either")))
             return []
-        return [replaced if code == 0 else in_doubt]
+        if not _has_stopped_serving(summary):
+            return []
+        failure = if_served if code == 0 else if_unknown
+        failure.kind = "timeout"
+        return [failure]
 
 
 class BridgedMembers(BridgedStore, ReplicatedStore):
@@ -187,13 +210,16 @@ def _check_servers_survived(servers: Servers) -> None:
             raise servers.supervisor.ended_badly(node, code)
 
 
-def _was_unserved(servers: Servers, failure: NodeFailed) -> bool:
-    """Whether a client has failed because its bridge no longer answered it, or only with errors."""
-    if failure.kind == CONTRACT:
-        return False
-    path = f"{servers.site_of(failure.node).directory}/client-{failure.node.name}/summary.json"
+def _has_stopped_serving(summary: Summary) -> bool:
+    """Whether the client has given up on its bridge. A wrong order sets `has_store_failed` too, although answers came."""
+    return summary.get("has_store_failed", False) and not summary.get("has_wrong_order", False)
+
+
+def _summary_on_node(servers: Servers, client: Node) -> Summary:
+    """Empty if the client has ended before the run, or if its node is lost. The client's own failure reports both."""
+    path = f"{servers.site_of(client).directory}/client-{client.name}/summary.json"
     try:
-        (text,) = scripts.parse_output(servers.shell_of(failure.node).run(scripts.ask_programs([("cat", path)])))
-        return bool(json.loads(text).get("has_store_failed"))
-    except (LaunchError, ValueError):  # the client has ended before the run, and its own message names the bridge's address
-        return False
+        (text,) = scripts.parse_output(servers.shell_of(client).run(scripts.ask_programs([("cat", path)])))
+        return json.loads(text)
+    except (LaunchError, ValueError):
+        return {}

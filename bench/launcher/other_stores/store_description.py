@@ -24,6 +24,7 @@ PLACEHOLDERS = ("address", "port", "host", "peer", "peer_host", "dir", "results"
 # Only a description with `members` has these.
 MEMBER_PLACEHOLDERS = ("peers", "hosts")
 BRIDGE_PLACEHOLDERS = ("address", "port", "host", "hosts", "index")
+NEEDS_BRIDGE = "A server with another protocol, such as HTTP or an RPC, needs a bridge: see docs/bridges.md"
 MEMBERS_MAX = 99
 READY_SECS_DEFAULT = 30
 READY_SECS_MAX = 3600
@@ -91,7 +92,7 @@ def parse(table: dict[str, Any], path: Path) -> StoreDescription:
     if not isinstance(name, str) or not name.strip() or not name.isprintable():
         raise UsageError(f"name is {name!r}; allowed is a text of one line")
     if table.get("protocol") not in PROTOCOLS:
-        raise UsageError(f"protocol is {table.get('protocol', 'missing')}; allowed are {', '.join(PROTOCOLS)}")
+        raise UsageError(f"protocol is {table.get('protocol', 'missing')}; allowed are {', '.join(PROTOCOLS)}. {NEEDS_BRIDGE}")
     ready_secs = table.get("ready-secs", READY_SECS_DEFAULT)
     if type(ready_secs) is not int or not 1 <= ready_secs <= READY_SECS_MAX:
         raise UsageError(f"ready-secs is {ready_secs!r}; allowed are whole seconds from 1 to {READY_SECS_MAX}")
@@ -160,7 +161,7 @@ def _words(key: str, value: object, example: str, known: Sequence[str]) -> list[
     """The words of the command under this key, whose placeholders must be among the `known` ones."""
     words = command_text.split(value) if isinstance(value, str) else value
     if not words or not isinstance(words, list) or not all(isinstance(word, str) for word in words):
-        raise UsageError(f'{key} is {value or "missing"}; allowed are a text like "{example}", and a list of texts')
+        raise UsageError(f'{key} is {"missing" if value is None else repr(value)}; allowed are a text like "{example}", and a list of texts')
     if unknown := [name for name in placeholders(words) if name not in known]:
         allowed = ", ".join(f"{{{name}}}" for name in known)
         raise UsageError(f"{{{unknown[0]}}} is no placeholder of the {key}; allowed are {allowed}. Double the braces for plain text")

@@ -1,4 +1,4 @@
-"""Gives each server and bridge of another store its own copy of the store's files, also on this machine, and removes the copies afterwards."""
+"""Gives each server and bridge its own copy of another store's files, also on this machine, and removes the copies afterwards."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from bench.launcher.machines import preflight, scripts, temp_directory
 from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import COPY_SECS, Shell, attempt_on_all, on_all
 from bench.launcher.machines.site import Site
-from bench.launcher.other_stores.store_description import StoreDescription
+from bench.launcher.other_stores.store_description import NEEDS_BRIDGE, StoreDescription
 
 FILES_MIB_MAX = 1024
 PEER_PORTS_TRIED = 3
@@ -35,6 +35,8 @@ _MISSING_FILE = re.compile(
     r"|^(?! *batchkv: ).*no such file",
     re.IGNORECASE | re.MULTILINE,
 )
+# The first rule of the contract. A server with another protocol breaks it.
+FIRST_RULE = "must reply that a missing key has no value"
 # A store may use this part of its node's memory.
 MEMORY_SHARE = 0.75
 # memcached has a table with an entry for each, and containers may allow a billion.
@@ -104,6 +106,8 @@ def advice(store: StoreDescription, programs: Path, failure: str) -> Iterator[st
         yield f"the store's directory is full. {_directory_cure(store)}"
     if "fatal error: concurrent map" in failure:
         yield "the connections share a Go map, so it needs a lock. To get a figure anyway, run with --connections 1"
+    if store.directory and not store.bridge and FIRST_RULE in failure:
+        yield NEEDS_BRIDGE
     if store.directory and _MISSING_FILE.search(failure):
         copied = f"only {', '.join(store.files)}" if store.files else "no file"
         yield (

@@ -149,12 +149,7 @@ def measure_and_conclude(deployment: Deployment, checks: list[NodeCheck], progra
                 failure.kind = "invalid"
         for message in causes.of_run(without_consequences(record), record.nodes):
             warn(f"FAILED: {message}")
-        if of_store := failures_of(record, "server") or failures_of(record, "bridge"):
-            for line in deployment.advice(programs.directory, "\n".join(map(str, of_store))):
-                warn(line)
-        elif breach := next((it for it in failures_of(record, "client") if it.kind == CONTRACT), None):
-            show_end_of_log(run_dir / f"kvsserver-{record.nodes[0].name}.log")
-            show_bridge_log(run_dir / f"kvsbridge-{breach.node.name}.log")
+        explain_store_failure(deployment, programs.directory, record)
     finally:
         clean_up(shells, scratch, progress)
     code = max((failure.exit_code for failure in record.failures), default=0)
@@ -166,6 +161,18 @@ def measure_and_conclude(deployment: Deployment, checks: list[NodeCheck], progra
     if progress.interrupt:
         raise progress.interrupt
     return code
+
+
+def explain_store_failure(deployment: Deployment, programs: Path, record: Record) -> None:
+    """Shows the likely causes of a failed server, a failed bridge or a broken contract."""
+    failures = failures_of(record, "server") or failures_of(record, "bridge")
+    breaches = [failure for failure in failures_of(record, "client") if failure.kind == CONTRACT]
+    if breaches and not failures:
+        show_end_of_log(record.run_dir / f"kvsserver-{record.nodes[0].name}.log")
+        show_bridge_log(record.run_dir / f"kvsbridge-{breaches[0].node.name}.log")
+    if failures or breaches:
+        for line in deployment.advice(programs, "\n".join(map(str, failures or breaches))):
+            warn(line)
 
 
 def show_end_of_log(log: Path) -> None:

@@ -113,6 +113,7 @@ class _Running:
         self.full_disk: str | None = None  # the runner's message about another store's full disk
         self.failure: dict[str, str] | None = None  # the data that our own programs print when they fail
         self.runs_store = program.runs_store
+        self.restarts = program.restarts
         self.exit_code: int | None = None
         self.is_logging_in = True
         self.is_ready = False
@@ -213,8 +214,11 @@ class _Running:
         with suppress(OSError):  # it may have ended already
             self._stdin.close()
 
+    def await_end(self, limit_secs: float) -> None:
+        self._reader.join(limit_secs)
+
     def join(self, deadline: float) -> None:
-        self._reader.join(max(0.0, deadline - time.monotonic()))
+        self.await_end(max(0.0, deadline - time.monotonic()))
         if self._reader.is_alive():
             self._process.kill()
             self._reader.join(1)
@@ -311,6 +315,10 @@ class Supervisor:
     def has_started(self, node: Node) -> bool:
         return node in self._running
 
+    def restarts(self, node: Node) -> int:
+        """How many programs the node had in this role before its latest one."""
+        return self._running[node].restarts
+
     def runs(self, node: Node) -> bool:
         return self.has_started(node) and self._running[node].exit_code is None
 
@@ -340,9 +348,9 @@ class Supervisor:
             running.told_to_end = why
 
     def await_end(self, node: Node, limit_secs: float) -> int | None:
-        """The exit code of a program that ends by itself or by a signal. At the time limit its shell is killed."""
+        """Waits until a program has ended, and returns its exit code. Returns None if it still runs at the time limit."""
         running = self._running[node]
-        running.join(time.monotonic() + limit_secs)
+        running.await_end(limit_secs)
         return running.exit_code
 
     def ended_as_told(self, node: Node) -> bool:

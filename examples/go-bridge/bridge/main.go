@@ -1,5 +1,5 @@
 // A bridge from the benchmark to a store with a protocol of its own. It answers Redis' GET and SET by calling execute.
-// Change only execute.go. docs/your-store.md has the steps.
+// Change only execute.go. docs/bridges.md has the steps.
 package main
 
 import (
@@ -9,11 +9,15 @@ import (
 	"log"
 	"net"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
 // retryPause keeps a connection from dialling a failed server in a tight loop.
 const retryPause = 10 * time.Millisecond
+
+// lastFailure is the text of the latest error, which the log does not repeat.
+var lastFailure atomic.Value
 
 func main() {
 	address := flag.String("listen", "127.0.0.1:6379", "the address and port to listen on")
@@ -35,7 +39,6 @@ func main() {
 func serve(connection net.Conn, servers []string) {
 	defer connection.Close()
 	pipelines := newPipelines(connection)
-	lastFailure := ""
 	for pipelines.receive() {
 		err := execute(servers, pipelines)
 		if pipelines.ended != nil {
@@ -44,8 +47,7 @@ func serve(connection net.Conn, servers []string) {
 		if err == nil {
 			err = errors.New("execute has returned before pipelines.Next was false")
 		}
-		if err.Error() != lastFailure {
-			lastFailure = err.Error()
+		if lastFailure.Swap(err.Error()) != err.Error() {
 			log.Print(err)
 		}
 		pipelines.fail(err)

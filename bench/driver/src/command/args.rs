@@ -103,9 +103,9 @@ pub(crate) struct RunStoreArgs {
     /// The program is a bridge to the store
     #[arg(long)]
     pub(crate) bridge: bool,
-    /// Once the bridge listens, writes and reads some keys through it, and ends. The exit code is 3 if the store does not serve them
+    /// The runner writes and reads some keys through the bridge, and then ends. Its exit code is 3 if the store does not serve them
     #[arg(long, requires = "bridge")]
-    pub(crate) probe_store: bool,
+    pub(crate) recheck_store: bool,
     /// The store's program and its arguments
     #[arg(last = true, required = true)]
     pub(crate) command: Vec<OsString>,

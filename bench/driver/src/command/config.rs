@@ -233,6 +233,11 @@ impl Config {
         !self.targets.is_empty()
     }
 
+    /// Whether the only target is a bridge to the store.
+    pub(crate) fn has_bridge(&self) -> bool {
+        self.hosts[0].starts_with(BRIDGE_SCHEME)
+    }
+
     /// Whether the client chooses among the members of another store.
     pub(crate) fn chooses_member(&self) -> bool {
         self.targets.iter().any(Target::chooses_member)

@@ -53,6 +53,7 @@ const WATCH_STREAM: u64 = 0x7761_7463;
 pub(crate) struct Worker {
     pub(crate) spec: Spec,
     targets: Vec<Target>,
+    has_bridge: bool,
     /// For another store with members: the member of each connection.
     pub(crate) members_in_use: Vec<MemberInUse>,
     /// Present in a run with events.
@@ -136,6 +137,7 @@ impl Worker {
         Self {
             spec: config.spec.clone(),
             targets: config.targets.clone(),
+            has_bridge: config.has_bridge(),
             members_in_use: Vec::new(),
             fault_log: { config.faults.clone() }.map(|plan| FaultLog::new(plan, servers).into()),
             unsettled_loads: Arc::clone(&config.unsettled_loads),
@@ -392,8 +394,12 @@ impl Worker {
                 }
                 _ => format!("it was lost: {cause}"),
             };
-            let text =
-                format!("Server {server} must answer until the end, but {what}; look at its log.");
+            let peer = if self.has_bridge {
+                "The bridge".into()
+            } else {
+                format!("Server {server}")
+            };
+            let text = format!("{peer} must answer until the end, but {what}; look at its log.");
             self.send(Message::ServerLost(server, text));
         }
     }

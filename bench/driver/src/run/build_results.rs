@@ -115,6 +115,7 @@ fn extension(
     extension.has_hang_ups = config.targets.iter().any(|it| it.has_hang_ups());
     extension.has_error_replies = config.targets.iter().any(|it| it.has_error_replies());
     extension.has_store_failed = outcome.has_store_failed;
+    extension.has_wrong_order = outcome.has_wrong_order;
     extension.has_partial_audit = outcome.has_partial_audit;
     for totals in outcome.workers.iter().filter_map(|it| it.faults.as_ref()) {
         extension

@@ -532,7 +532,8 @@ impl Run {
         self.diagnose_after_run().await;
         self.outcome.store.failed_operations = self.failed_operations();
         let mut outcome = self.outcome;
-        outcome.has_store_failed |= outcome.wrong_order.is_some();
+        outcome.has_wrong_order = outcome.wrong_order.is_some();
+        outcome.has_store_failed |= outcome.has_wrong_order;
         outcome.failures.extend(outcome.wrong_order.take());
         outcome.start_unix_time = window_start.map_or(0.0, unix_secs) + outcome.clock.secs;
         outcome.samples = sampling.finish().await;

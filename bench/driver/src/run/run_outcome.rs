@@ -38,6 +38,8 @@ pub(crate) struct RunOutcome {
     pub(crate) has_read_back: bool,
     /// Whether one of `failures` is certainly the store's: it hangs, has not recovered, or has not returned a record.
     pub(crate) has_store_failed: bool,
+    /// See `SummaryExtension::has_wrong_order`.
+    pub(crate) has_wrong_order: bool,
     /// Whether a time limit has ended the reading back.
     pub(crate) has_partial_audit: bool,
     /// Present if this client has read each member.

@@ -4,13 +4,13 @@
 //!   The line [`CHECK`] is no signal: this process then fails if the store no longer answers.
 //! - The output is the store's own, and lines that end with [`READY`] or [`SUSPENDED`], or begin with [`NOTICE`].
 //! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
-//!   in the output: the launcher gives some codes a meaning. `--probe-store` also has the code [`STORE_FAILS`].
+//!   in the output: the launcher gives some codes a meaning. `--recheck-store` also has the code [`STORE_FAILS`].
 
 mod listeners;
 mod processes;
 mod readiness;
 mod resource_files;
-mod store_probe;
+mod store_recheck;
 
 use std::cell::RefCell;
 use std::fs;
@@ -122,7 +122,8 @@ async fn watch(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let last_breach = RefCell::default();
     let readiness = readiness::wait(args, &last_breach, notify);
-    tokio::pin!(readiness);
+    let recheck = recheck_store(args);
+    tokio::pin!(readiness, recheck);
     let mut is_ready = false;
     loop {
         let signal = tokio::select! {
@@ -141,13 +142,11 @@ async fn watch(
             }
             ready = &mut readiness, if !is_ready => {
                 ready?;
-                if args.probe_store {
-                    return probe_store(args, store).await;
-                }
                 is_ready = true;
                 say(READY);
                 continue;
             }
+            code = &mut recheck, if is_ready && args.recheck_store => return code,
             _ = ticks.tick() => {
                 resources.sample()?;
                 continue;
@@ -176,15 +175,10 @@ async fn watch(
     }
 }
 
-/// A bridge that ends during the probe is an error, because the probe then says nothing about the store.
-async fn probe_store(args: &RunStoreArgs, bridge: &mut StoreProcesses) -> anyhow::Result<ExitCode> {
+/// The exit code after `--recheck-store`.
+async fn recheck_store(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
     let target = readiness::target(&args.target)?;
-    let served = tokio::select! {
-        biased;
-        failure = bridge.failure() => return Err(failure),
-        served = store_probe::serves_all_keys(&target) => served,
-    };
-    let Err(fault) = served else {
+    let Some(fault) = store_recheck::first_fault(&target).await? else {
         return Ok(ExitCode::SUCCESS);
     };
     notify(&fault);

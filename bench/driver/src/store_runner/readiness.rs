@@ -166,7 +166,7 @@ mod tests {
             scratch: "".into(),
             only_listens: false,
             bridge: false,
-            probe_store: false,
+            recheck_store: false,
             command: Vec::new(),
         }
     }

@@ -33,7 +33,9 @@ STOPPED_ANSWERING = (HANGS, "the store no longer answers")
 ENDED = "the store ended"
 # The kernel holds a killed server's port for a minute, unless the server sets SO_REUSEADDR.
 PORT_TAKEN = "address already in use"
-BRIDGE_HINT = "the bug may also be in the bridge or its client library, such as a resent write that takes effect twice"
+# The runner's words for a store that fails the gets of a new bridge. Even a full store answers gets.
+UNREADABLE = "could not be read within"
+BRIDGE_HINT = "the bug may be in the store, in its client library or in the bridge"
 # A store may free space before it ends. Then only the system's error in its own output shows the full disk.
 _FULL_DISK = re.compile(f"{STORE_DISK_FULL}|no space left on device", re.IGNORECASE)
 # The lines of a broken contract that show the store's reply.
@@ -80,23 +82,37 @@ def judge(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool =
 
 
 def through_bridge(result: Result, outcome: Outcome, complaints: str) -> Result:
-    """Corrects the `result` of `judge` for a store behind a bridge. Silence and hang-ups may be the bridge's own faults."""
+    """Corrects the `result` of `judge` for a store behind a bridge. Silence, hang-ups and errors may have either as their cause."""
     summary = outcome.summary or {}
+    with_hint = replace(result, text=f"{result.text}\n{BRIDGE_HINT}")
     if _wrong_answer(summary):
-        return replace(result, text=f"{result.text}\n{BRIDGE_HINT}")
+        return with_hint
     if outcome.has_failed_server:
         return result
     if outcome.has_failed_bridge:
         # Each further load would wait as long for a bridge that hangs.
         hangs = any(it["role"] == "bridge" and it["kind"] == "timeout" for it in outcome.failures)
         return Result(NOT_TRIED, complaints, hangs and not summary.get("events"), "a bridge has failed: see above")
-    if result.status != BUG or summary.get("has_store_failed"):
+    if UNREADABLE in complaints and not result.inconclusive_reason:
+        return Result(BUG, f"{complaints}\n{BRIDGE_HINT}", ends_check=not summary.get("events"))
+    if result.status == NOT_TRIED and summary.get("has_error_replies"):
+        return _of_bridge_errors(result, summary)
+    if result.status != BUG:
         return result
     breach = outcome.failure(CONTRACT)
-    if breach and not _has_only_failed_replies(breach["message"]):
-        return replace(result, text=f"{result.text}\n{BRIDGE_HINT}")
+    has_wrong_reply = breach is not None and not _has_only_failed_replies(breach["message"])
+    if has_wrong_reply or summary.get("has_store_failed"):
+        return with_hint
     in_doubt = "the bridge has hung up or left commands unanswered, and the cause may be in it or in the store: see above"
     return replace(result, status=NOT_TRIED, inconclusive_reason=in_doubt)
+
+
+def _of_bridge_errors(result: Result, summary: Summary) -> Result:
+    """A bridge also replies with an error if a server hangs or drops a connection. Only a full store is known to refuse."""
+    if result.inconclusive_reason or _says_it_is_full(_reason(summary, "refused", "unknown") or ""):
+        return result
+    in_doubt = "the bridge has replied with errors, and these may hide a server that hangs or drops connections: see above"
+    return replace(result, inconclusive_reason=in_doubt)
 
 
 def _of_contract_and_failures(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool) -> Result:

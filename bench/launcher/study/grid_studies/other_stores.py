@@ -41,7 +41,7 @@ def fitted(study: Definition) -> Definition:
     if feature := OWN_FEATURES.get(study.kind):
         raise UsageError(f"the study {study.kind} measures batchkv's {feature}, so it takes no other store: use sweep, which also takes events")
     if "placement" in all_axes(study.parts.values()) and any(config.store and config.store.bridge for config in others):
-        raise UsageError(f"the study {study.kind} varies the placement, but a bridge chooses each key's server itself: use sweep with other axes")
+        raise UsageError(f"the study {study.kind} varies the placement, which a bridge decides itself: use sweep with other axes")
     varies_servers = any({"servers", "split"} & axes.keys() for axes in study.parts.values())
     if varies_servers and any(config.replication for config in others):
         raise UsageError(f"the study {study.kind} varies the number of servers, so it takes no replicated store: use the single one")

@@ -279,6 +279,10 @@ FAILED_BRIDGE = FAILED_SERVER | {"role": "bridge", "node": "node1"}
 HAS_STOPPED = SOUND | {"findings": found("failed"), "has_store_failed": True}
 
 
+def with_errors(reply: str) -> dict:
+    return SOUND | {"findings": [{"rule": "unknown", "reason": f'it answers "{reply}"'}], "has_error_replies": True}
+
+
 def breach(came: str) -> dict:
     return {"kind": "contract", "role": "client", "node": "node1", "reason": "", "message": f"The store must x.\n  came   {came}"}
 
@@ -293,6 +297,8 @@ def breach(came: str) -> dict:
         ([FAILED_BRIDGE], SOUND | {"findings": found("lost-writes")}, BUG, False),
         ([FAILED_SERVER, FAILED_BRIDGE], HAS_STOPPED, BUG, False),
         ([], SOUND | {"findings": found("unknown"), "has_hang_ups": True}, NOT_TRIED, True),
+        ([], with_errors("ERR timeout"), NOT_TRIED, True),
+        ([], with_errors("ERR the store is full"), NOT_TRIED, False),
         ([breach("nothing for 1.5 s")], None, NOT_TRIED, True),
         ([breach("$0\\r\\n\\r\\n")], None, BUG, False),
     ],

@@ -60,6 +60,8 @@ pub(super) struct ResourceUse<'a> {
     /// Whether an open loop reached its rate.
     pub(super) has_offered_rate: bool,
     pub(super) shares_machines: bool,
+    /// Whether only programs with the same node name share a machine. It is known only in a run with bridges.
+    pub(super) has_machine_for_each_name: bool,
     pub(super) nodes: &'a [NodeUsage],
     pub(super) busiest_server_thread: Option<f64>,
     pub(super) busiest_worker: Option<f64>,
@@ -157,7 +159,7 @@ impl ResourceUse<'_> {
             (usage.busy_cores() + usage.steal_cores) / usage.cores.max(1) as f64
         })?;
         let usage = &node.usage;
-        let own = process_cores(node) + bridge_cpu::cores_beside(self.bridges, node);
+        let own = process_cores(node) + bridge_cpu::cores_of_client(self.bridges, node);
         let others = usage.user_cores + usage.system_cores - own;
         let has_others = others > OTHERS_MAX * usage.cores as f64;
         let (kind, whose) = match node.role {
@@ -175,32 +177,21 @@ impl ResourceUse<'_> {
         (used > CPU_FULL).then(|| self.with_bridge_share(Bottleneck::new(kind, text), node))
     }
 
-    /// Adds the bridges' share of the CPU time on the full machine of `node`. With more than half, they are the bottleneck.
+    /// Names the CPU time of the bridges on the full machine of `node`. With over half of its busy time, they are the bottleneck.
     fn with_bridge_share(&self, full: Bottleneck, node: &NodeUsage) -> Bottleneck {
-        let nodes = if self.shares_machines {
-            self.nodes
+        let is_one_machine = self.shares_machines && !self.has_machine_for_each_name;
+        let is_there = |it: &&BridgeCpu| is_one_machine || it.node == node.name;
+        let bridges = self.bridges.iter().filter(is_there);
+        let share = bridges.map(BridgeCpu::cores).sum::<f64>() / node.usage.busy_cores();
+        if share > 0.5 {
+            let text = format!("the bridge, which uses {} of {}", percent(share), full.text);
+            Bottleneck::new(Resource::BridgeCpu, text)
+        } else if share > 0.0 {
+            let text = format!("{}; the bridge uses {} of it", full.text, percent(share));
+            Bottleneck::new(full.kind, text)
         } else {
-            std::slice::from_ref(node)
-        };
-        let beside = |node| bridge_cpu::cores_beside(self.bridges, node);
-        let bridge_cores: f64 = nodes.iter().map(beside).sum();
-        if bridge_cores == 0.0 {
-            return full;
+            full
         }
-        let other_cores: f64 = nodes.iter().map(process_cores).sum();
-        let share = percent(bridge_cores / (bridge_cores + other_cores));
-        if bridge_cores > other_cores {
-            let text = format!(
-                "the bridge, which has {share} of the run's CPU time on a full machine ({})",
-                node.name
-            );
-            return Bottleneck::new(Resource::BridgeCpu, text);
-        }
-        let text = format!(
-            "{}; the bridge has {share} of the run's CPU time there",
-            full.text
-        );
-        Bottleneck::new(full.kind, text)
     }
 
     /// A bridge's thread that is full, and busier than all threads of servers and clients.
@@ -367,8 +358,19 @@ mod tests {
     #[test]
     fn a_bridge_is_no_other_program_and_limits_a_machine_that_it_mostly_fills() {
         for (client_cores, bridge_cores, kind, words) in [
-            (4.0, 12.0, Resource::BridgeCpu, "the bridge, which has 75 %"),
-            (12.0, 4.0, Resource::ClientCpu, "the bridge has 25 %"),
+            (
+                4.0,
+                12.0,
+                Resource::BridgeCpu,
+                "the bridge, which uses 75 %",
+            ),
+            (12.0, 4.0, Resource::ClientCpu, "the bridge uses 25 %"),
+            (
+                1.0,
+                2.0,
+                Resource::MachineCpu,
+                "other programs, 100 % busy; the bridge uses 12 %",
+            ),
         ] {
             let mut client = node(Role::Client, 16.0, 0.0);
             client.usage.process_cpu_secs = client_cores;

@@ -33,15 +33,14 @@ impl BridgeCpu {
     }
 }
 
-/// The bridge that has used the most CPU time.
 pub(super) fn busiest(bridges: &[BridgeCpu]) -> Option<&BridgeCpu> {
     bridges
         .iter()
         .max_by(|one, other| one.cores().total_cmp(&other.cores()))
 }
 
-/// The cores of the bridge beside this node's program; 0 if it has none.
-pub(super) fn cores_beside(bridges: &[BridgeCpu], node: &NodeUsage) -> f64 {
-    let is_beside = |it: &&BridgeCpu| node.role == Role::Client && it.node == node.name;
-    bridges.iter().filter(is_beside).map(BridgeCpu::cores).sum()
+/// The cores of a client's bridge; 0 for a server, and for a client without one.
+pub(super) fn cores_of_client(bridges: &[BridgeCpu], node: &NodeUsage) -> f64 {
+    let is_its = |it: &&BridgeCpu| node.role == Role::Client && it.node == node.name;
+    bridges.iter().filter(is_its).map(BridgeCpu::cores).sum()
 }

@@ -1,4 +1,4 @@
-//! The bridges that have failed, from the launcher's `run.json`. A client cannot tell such a failure from one of the store.
+//! The failed programs of a run with bridges, from the launcher's `run.json`. A client sees only its bridge, so it cannot name them.
 
 use serde::Deserialize;
 
@@ -16,22 +16,38 @@ struct Failure {
     reason: String,
 }
 
-/// A finding's reason for each failed bridge. There is none if a server has failed too, because that may have ended the bridges.
-pub(super) fn reasons(run_record: &str) -> Result<Vec<String>, String> {
+/// The programs that have caused the run's failure.
+#[derive(Debug, Default)]
+pub(super) struct Causes {
+    /// A finding's reason for each.
+    pub(super) reasons: Vec<String>,
+    pub(super) are_bridges: bool,
+}
+
+/// The failed servers, or else the failed bridges: the end of a server may have ended the bridges.
+pub(super) fn causes(run_record: &str) -> Result<Causes, String> {
     let record: RunRecord = serde_json::from_str(run_record).map_err(|error| error.to_string())?;
-    let of_role = |role| {
+    for role in ["server", "bridge"] {
         let failures = record.failures.iter();
-        failures.filter(move |it| it.role.as_deref() == Some(role))
-    };
-    if of_role("server").next().is_some() {
-        return Ok(Vec::new());
+        let of_role = failures.filter(|it| it.role.as_deref() == Some(role));
+        let reasons: Vec<String> = of_role.map(|it| it.in_words(role)).collect();
+        if !reasons.is_empty() {
+            let are_bridges = role == "bridge";
+            return Ok(Causes {
+                reasons,
+                are_bridges,
+            });
+        }
     }
-    let reason = |failure: &Failure| {
-        let node = failure.node.as_deref().unwrap_or_default();
+    Ok(Causes::default())
+}
+
+impl Failure {
+    fn in_words(&self, role: &str) -> String {
+        let node = self.node.as_deref().unwrap_or_default();
         format!(
-            "The bridge of {node} {}; look at kvsbridge-{node}.log. No server has ended by itself.",
-            failure.reason
+            "The {role} of {node} {}. Its log is kvs{role}-{node}.log.",
+            self.reason
         )
-    };
-    Ok(of_role("bridge").map(reason).collect())
+    }
 }

@@ -40,6 +40,9 @@ pub struct SummaryExtension {
     /// Whether the store has caused the finding `failed` by ceasing to serve. A refused load, a slow store and the client do not count.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_store_failed: bool,
+    /// Whether another store has executed a pipeline in a wrong order. That sets `has_store_failed`, too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_wrong_order: bool,
     /// Whether the study `check` has ended the audit at its time limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_partial_audit: bool,

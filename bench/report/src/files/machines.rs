@@ -3,7 +3,6 @@
 use crate::files::bridge_cpu::{self, BridgeCpu};
 use crate::files::gather::Client;
 use crate::files::nodes::{NodeUsage, Role};
-use crate::files::store_name;
 use crate::files::summary::{ServerFigures, Summary};
 use crate::verdict::{Machine, is_store_on_loopback};
 
@@ -20,7 +19,7 @@ pub(super) fn machines(
     // A client's samples cover the whole window, so they come first.
     for role in [Role::Client, Role::Server] {
         for node in summary.nodes.iter().filter(|node| node.role == role) {
-            let shared = if has_bridges_on_server_machines(summary) {
+            let shared = if summary.has_bridges_on_server_machines() {
                 clients.iter().position(|it| it.node_name() == node.name)
             } else {
                 shared_machine(clients, node, is_local)
@@ -44,15 +43,6 @@ pub(super) fn machines(
     });
     let seen = machines.iter().map(|(_, nodes)| machine(nodes, bridges));
     seen.chain(unseen).collect()
-}
-
-/// Whether the run is colocated on real nodes, and has bridges. Only the nodes' names then show which server shares a client's machine.
-fn has_bridges_on_server_machines(summary: &Summary) -> bool {
-    let is_colocated = summary.deployment.as_ref().is_some_and(|it| it.colocated);
-    let mut servers = summary.per_server.iter();
-    let is_one_machine =
-        summary.testbed().is_some() || servers.any(|it| is_store_on_loopback(&it.address));
-    store_name::is_bridged(summary) && is_colocated && !is_one_machine
 }
 
 /// Another store does not report its machine. On loopback its CPU time must not count as that of other programs.
@@ -100,7 +90,7 @@ fn machine(nodes: &[&NodeUsage], bridges: &[BridgeCpu]) -> Machine {
     let cpu_secs: f64 = nodes.iter().map(|node| node.usage.process_cpu_secs).sum();
     let bridge_cores = nodes
         .iter()
-        .map(|node| bridge_cpu::cores_beside(bridges, node));
+        .map(|node| bridge_cpu::cores_of_client(bridges, node));
     Machine {
         name: nodes[0].name.clone(),
         usage: Some(usage),

@@ -80,7 +80,7 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
         gather_cpu::read(dir, &summary, series_of_nodes, start, &mut faults);
     let mut extension = merge_extensions(dir, &clients, &store_threads, &latencies);
     extension.server_cpu = server_cpu;
-    if store_name::is_bridged(&summary) {
+    if summary.is_bridged() {
         let secs = summary.measured_secs;
         extension.bridge_cpu = gather_cpu::read_bridges(dir, &clients, start, secs, &mut faults);
     }
@@ -93,7 +93,9 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     summary.deployment = parse(dir, DEPLOYMENT_FILE, Deployment::from_json).ok();
     count_incoming_links(&mut summary);
     let mut judgement = of_the_clients(&clients);
-    blame_failed_bridges(dir, &mut judgement, &mut extension);
+    if summary.is_bridged() {
+        name_failed_programs(dir, &mut judgement, &mut extension);
+    }
     if store_threads.len() >= summary.per_server.len() {
         let busy: Vec<f64> = store_threads.iter().map(|it| it.busy).collect();
         judgement.judge_clients_limit(summary.busiest_worker, &busy);
@@ -141,6 +143,7 @@ fn merge_extensions(
     extension.has_hang_ups = clients.iter().any(|it| it.extension.has_hang_ups);
     extension.has_error_replies = clients.iter().any(|it| it.extension.has_error_replies);
     extension.has_store_failed = clients.iter().any(|it| it.extension.has_store_failed);
+    extension.has_wrong_order = clients.iter().any(|it| it.extension.has_wrong_order);
     extension.has_partial_audit = clients.iter().any(|it| it.extension.has_partial_audit);
     for pauses in clients.iter().filter_map(|it| it.extension.pauses.as_ref()) {
         extension.pauses.get_or_insert_default().add_all(pauses);
@@ -150,19 +153,19 @@ fn merge_extensions(
     extension
 }
 
-/// Replaces the clients' failures, which blame the store, with those of their bridges.
-fn blame_failed_bridges(dir: &Path, judgement: &mut Judgement, extension: &mut SummaryExtension) {
+/// Makes the failures of servers or bridges the first findings. The clients' own failures follow from them.
+fn name_failed_programs(dir: &Path, judgement: &mut Judgement, extension: &mut SummaryExtension) {
     // A directory that the user has put together has no such file.
-    let reasons = parse(dir, bridge_failures::RUN_FILE, bridge_failures::reasons);
-    let reasons = reasons.unwrap_or_default();
-    if reasons.is_empty() {
-        return;
+    let causes = parse(dir, bridge_failures::RUN_FILE, bridge_failures::causes);
+    let causes = causes.unwrap_or_default();
+    if causes.are_bridges {
+        extension.has_store_failed = extension.has_wrong_order;
     }
-    extension.has_store_failed = false;
-    judgement.findings.retain(|it| it.rule != "failed");
-    for reason in reasons {
+    let of_clients = mem::take(&mut judgement.findings);
+    for reason in causes.reasons {
         judgement.find("failed", reason);
     }
+    judgement.findings.extend(of_clients);
 }
 
 /// A node sees only the qdisc that limits its sent bytes. A testbed limits the received ones too.

@@ -28,6 +28,12 @@ pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut
         return;
     }
     verdict_lines::write_short(summary, lines);
+    if summary.is_bridged() {
+        lines.add(
+            "bridge",
+            "a finding about the store may also come from the bridge or its client library",
+        );
+    }
     violation(extension, lines);
     if summary.ops_per_sec > 0.0 {
         figures(summary, extension, lines);

@@ -1,7 +1,6 @@
 //! The name of another store that a run has measured.
 
 use crate::files::summary::Summary;
-use crate::verdict::BRIDGE_SCHEME;
 
 /// The name in its description or else its URL, with the version that it tells. `None` for batchkv's own protocol.
 pub(super) fn of(summary: &Summary) -> Option<String> {
@@ -15,10 +14,4 @@ pub(super) fn of(summary: &Summary) -> Option<String> {
         .iter()
         .find_map(|it| it.settings.get("store"));
     Some(version.map_or(name.clone(), |version| format!("{name} ({version})")))
-}
-
-/// Whether the clients have reached the store through bridges.
-pub(super) fn is_bridged(summary: &Summary) -> bool {
-    let hosts = summary.flags.get("hosts");
-    hosts.is_some_and(|hosts| hosts.starts_with(BRIDGE_SCHEME))
 }

@@ -18,7 +18,9 @@ use crate::history::linearizability::Linearizability;
 use crate::measurement::clock_offset::Offset;
 use crate::measurement::counts::{Counts, Kinds, Offered};
 use crate::measurement::latency::{Latencies, LatencyMicros, LatencyPart};
-use crate::verdict::{CheckedRule, Finding, Judgement, Verdict};
+use crate::verdict::{
+    BRIDGE_SCHEME, CheckedRule, Finding, Judgement, Verdict, is_store_on_loopback,
+};
 
 /// Version of the file; it changes when a key changes its meaning or goes away.
 pub const FORMAT_VERSION: u32 = 2;
@@ -211,6 +213,20 @@ impl Summary {
         self.deployment.as_ref()?.testbed.as_ref()
     }
 
+    /// Whether the clients have reached the store through bridges.
+    pub(super) fn is_bridged(&self) -> bool {
+        let hosts = self.flags.get("hosts");
+        hosts.is_some_and(|hosts| hosts.starts_with(BRIDGE_SCHEME))
+    }
+
+    /// Whether the run has bridges, and is colocated on real nodes. Only the nodes' names then show which programs share a machine.
+    pub(super) fn has_bridges_on_server_machines(&self) -> bool {
+        let is_colocated = self.deployment.as_ref().is_some_and(|it| it.colocated);
+        let mut servers = self.per_server.iter();
+        let is_on_loopback = servers.any(|it| is_store_on_loopback(&it.address));
+        self.is_bridged() && is_colocated && !is_on_loopback && self.testbed().is_none()
+    }
+
     /// Takes what was found and on how much: verdict, reasons, rules.
     pub fn judge(&mut self, judgement: Judgement) {
         let judgement = judgement.finished();
@@ -265,6 +281,7 @@ impl Summary {
         let used = ResourceUse {
             has_offered_rate: self.offered.is_some() && !has_missed_rate,
             shares_machines: reports.any(|report| report.on_client_machine == Some(true)),
+            has_machine_for_each_name: self.has_bridges_on_server_machines(),
             nodes: &self.nodes,
             busiest_server_thread: self.busiest_server_thread(extension),
             busiest_worker: self.busiest_worker,

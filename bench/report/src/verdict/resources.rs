@@ -130,13 +130,17 @@ pub(super) fn shared_machine(facts: &Facts) -> Checked {
 }
 
 pub(super) fn bridge(facts: &Facts) -> Checked {
-    let is_bridged = |server: &ServerFacts| server.address.starts_with(BRIDGE_SCHEME);
-    if !facts.servers.iter().any(is_bridged) {
+    let mut addresses = facts.servers.iter().map(|server| &server.address);
+    let Some(servers) = addresses.find_map(|it| it.strip_prefix(BRIDGE_SCHEME)) else {
         return not_asked("the clients connect to the servers themselves");
+    };
+    let mut reason = "The clients reach the store through bridges. Latencies include the bridge, and a wrong answer may come from \
+                      it or from its client library."
+        .to_owned();
+    if servers.contains(',') {
+        reason += " Each server's rate is not known, and no server is read on its own.";
     }
-    let reason = "The clients reach the store through bridges. Latencies include the bridge, and a wrong answer may come from it \
-                  or from its client library. Each server's rate is not known, and no member is read on its own.";
-    (CheckOutcome::Spoke, reason.into())
+    (CheckOutcome::Spoke, reason)
 }
 
 /// A cluster with fewer replicas does less work for each write.
