@@ -226,7 +226,7 @@ def test_a_cut_over_ssh_stops_the_packets_of_a_bridge(
     real: Launcher, experiment: test_ssh.Experiment, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     experiment.host(real, monkeypatch)
-    events = ("--secs", "5", "--event", "1s cut 0|client0 2s")
-    summary = summary_of(real, "1", "1", "--no-plots", "--store", example(tmp_path), *LOAD, *BY_TIME, *events)
+    events = ("--secs", "5", "--event", "1s cut 0,1,2|client0 2s")
+    summary = summary_of(real, "--store", example(tmp_path), *LOAD, *BY_TIME, *events)
     (event,) = summary["events"]
     assert event["took"] and event["outage_secs"] > 1

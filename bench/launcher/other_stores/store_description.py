@@ -161,7 +161,7 @@ def _words(key: str, value: object, example: str, known: Sequence[str]) -> list[
     """The words of the command under this key, whose placeholders must be among the `known` ones."""
     words = command_text.split(value) if isinstance(value, str) else value
     if not words or not isinstance(words, list) or not all(isinstance(word, str) for word in words):
-        raise UsageError(f'{key} is {"missing" if value is None else repr(value)}; allowed are a text like "{example}", and a list of texts')
+        raise UsageError(f'{key} is {value or "missing or empty"}; allowed are a text like "{example}", and a list of texts')
     if unknown := [name for name in placeholders(words) if name not in known]:
         allowed = ", ".join(f"{{{name}}}" for name in known)
         raise UsageError(f"{{{unknown[0]}}} is no placeholder of the {key}; allowed are {allowed}. Double the braces for plain text")

@@ -171,7 +171,7 @@ def explain_store_failure(deployment: Deployment, programs: Path, record: Record
         show_end_of_log(record.run_dir / f"kvsserver-{record.nodes[0].name}.log")
         show_bridge_log(record.run_dir / f"kvsbridge-{breaches[0].node.name}.log")
     if failures or breaches:
-        for line in deployment.advice(programs, "\n".join(map(str, failures or breaches))):
+        for line in deployment.advice(programs, "\n".join(map(str, [*failures, *breaches]))):
             warn(line)
 
 

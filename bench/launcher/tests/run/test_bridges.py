@@ -56,7 +56,7 @@ def test_members_behind_a_bridge_are_named_by_number() -> None:
         ("./bridge {hosts}", "where to listen"),
         ("./bridge {host}", "add {hosts}"),
         ("./bridge {host} {hosts} {peer}", "{peer} is no placeholder of the bridge"),
-        ("", "bridge is ''"),
+        ("", "bridge is missing or empty"),
         (True, "bridge is True"),
         ("../bridge {host} {hosts}", "outside the description's directory"),
     ],
