@@ -183,7 +183,8 @@ FULL_ROUNDS = RunSeries(
 FAILOVER = StoreSeries(
     "failover",
     f"{REPLICATED_STORES} --event '3s kill leader' --down-after-ms 500",
-    ("--workload A --rate 8000",),
+    # etcd must sustain this rate on two cores, and load its records within seconds.
+    ("--workload A --rate 4000 --records 10000",),
     store_series.failover,
 )
 
