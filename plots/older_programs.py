@@ -21,7 +21,7 @@ DOUBTS = {
     "rate-missed": "offered rate and latency",
 }
 SETTINGS = (
-    "not-checked", "not-loaded", "not-verified", "clock-set", "clients-limit", "shared-machine", "conflicts",
+    "not-checked", "not-loaded", "not-verified", "clock-set", "clients-limit", "shared-machine", "bridge", "conflicts",
     "repeated-answers", "planned-faults",
 )  # fmt: skip
 NOTES = ("ended-by-hand", "few-hits", "unsteady", "client-late", "link-full")
