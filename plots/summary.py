@@ -14,6 +14,9 @@ WRONG_ANSWERS = {
 FIRST_LEADER = "first_leader"
 # The key of `store` that has the number of members, if the store is replicated.
 MEMBERS = "members"
+# The key of `store` that has the result of trying the store through a new bridge, and its two values for a store that fails.
+RECHECK = "recheck"
+READS_FAIL, WRITES_FAIL = "reads-fail", "writes-fail"
 
 
 class Finding(TypedDict, total=False):

@@ -47,8 +47,9 @@ BRIDGE_HANGS = after_some_operations(BRIDGE, CALL, "select {}")
 SERVER_EXITS = after_some_operations(SERVER, APPLY, 'log.Fatal("last words")')
 SERVER_HANGS = after_some_operations(SERVER, APPLY, "select {}")
 EXITS_AT_ERROR = [(BRIDGE, CALL, f"{CALL}if err != nil {{ panic(err) }}\n")]
-NEW_CLIENT = "\t\tclient.servers = append("
-LIBRARY_TIMES_OUT = [("kv/client.go", NEW_CLIENT, f"connection.SetDeadline(time.Now().Add(8 * time.Second))\n{NEW_CLIENT}")]
+WAIT = "\t\tif <-call.Done; call.Error != nil {"
+TIMED_WAIT = 'select { case <-call.Done: case <-time.After(8 * time.Second): return nil, fmt.Errorf("timeout") }\nif call.Error != nil {'
+LIBRARY_TIMES_OUT = [("kv/client.go", WAIT, TIMED_WAIT)]
 STORE = "store.records[request.Key] = request.Value"
 # The keys of the contract are longer than those of the load.
 SERVER_IGNORES_UPDATES = [(SERVER, STORE, f"if len(request.Key) > 4 || store.records[request.Key] == nil {{ {STORE} }}")]
@@ -141,8 +142,8 @@ def test_a_failed_bridge_is_no_bug_of_the_store(changes: list[Change], words: st
         (SERVER_EXITS + EXITS_AT_ERROR, "last words"),
         (SERVER_HANGS, "no answer came"),
         (SERVER_HANGS + LIBRARY_TIMES_OUT, "could not be read"),
-        (SERVER_IGNORES_UPDATES, "or in the bridge"),
-        (SERVER_PUTS_LAST, "or in the bridge"),
+        (SERVER_IGNORES_UPDATES, "Each operation must take effect once"),
+        (SERVER_PUTS_LAST, "order"),
     ],
     ids=["exits and ends the bridge", "hangs", "hangs behind a timeout", "ignores updates", "reorders a pipeline"],
 )
@@ -151,6 +152,15 @@ def test_a_bug_of_the_store_shows_through_its_bridge(changes: list[Change], word
     assert result.status == BUG and words in result.text, result
     assert "(bridge) failed" not in result.text
     assert "The bridge of" not in " ".join(read_json(tmp_path / "logs/latest/summary.json")["reasons"])
+
+
+def test_a_hung_bridge_is_blamed_although_an_earlier_client_got_errors(real: Launcher, tmp_path: Path) -> None:
+    fault = 'if os.Getenv("INDEX") == "1" { select {} }; if seen%50 == 0 { return os.ErrInvalid }'
+    store = Path(example(tmp_path, after_some_operations(BRIDGE, CALL, fault, "os")))
+    store.write_text(store.read_text().replace('"bin/bridge', '"INDEX={index} bin/bridge'))
+    load = ("--records", "10", "--batch-size", "2", "--secs", "4", "--warmup-secs", "0")
+    summary = summary_of(real, "1", "2", "--store", str(store), *LOCAL, *load, code=1)
+    assert summary["reasons"][0].startswith("The bridge of node2 has stopped serving") and summary["store"]["recheck"] == "serves"
 
 
 def test_a_bridge_that_never_connects_again_is_blamed_after_a_restart(real: Launcher, tmp_path: Path) -> None:
@@ -186,11 +196,12 @@ def test_a_server_with_its_own_protocol_and_no_bridge_gets_the_advice_to_add_one
     assert done.returncode == 1 and "needs a bridge" in done.stderr, done.stderr
 
 
-def test_a_placement_is_refused(real: Launcher, shell: UserShell, tmp_path: Path) -> None:
+def test_a_placement_is_refused(real: Launcher, tmp_path: Path) -> None:
     store = example(tmp_path)
     done = real.run("2", "1", "--store", store, *SMALL, "--placement", "modulo")
     assert done.returncode == 2 and "chooses the server of each key" in done.stderr, done.stderr
-    assert shell.study("skew", "--dry-run", "--local", "--store", store, codes=(2,)) == ""
+    done = subprocess.run([CHECKOUT / "run-study.sh", "skew", "--dry-run", "--local", "--store", store], capture_output=True, text=True, check=False)
+    assert done.returncode == 2 and "varies the placement" in done.stderr, done.stderr
 
 
 def test_the_course_runs_through_bridges(shell: UserShell, tmp_path: Path) -> None:
@@ -215,6 +226,7 @@ def test_check_passes_correct_members_and_names_the_bug_that_it_may_miss(shell: 
     assert "Not tried: deletes, expiry, kill-all-idle, kill-all-busy." in said and "no member is read on its own" in said, said
 
 
+@pytest.mark.deployments
 def test_members_behind_a_bridge_outlast_a_kill(tmp_path: Path) -> None:
     result = try_load("kill", ["--store", bridged_members(tmp_path)], 3, tmp_path / "logs", PROGRAMS, has_bridge=True)
     assert result.status == PASSED, result.text

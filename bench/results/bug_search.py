@@ -64,7 +64,7 @@ class PlantedBugs:
         command = ["python3", str(installation.SOURCES / PLANTED_BUGS), "--runs", str(self.runs), "--bin-dir", str(programs)]
         printed = files / "bugs.txt"
         with printed.open("w", encoding="utf-8") as file:
-            # A missed bug is a figure, too.
+            # The script ends with 1 if it has missed a bug, and the table shows that.
             run_script(command, file, (0, 1))
         return printed.read_text(encoding="utf-8")
 

@@ -10,13 +10,12 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common.errors import LaunchError, UsageError
-from bench.launcher.common.terminal import warn
 from bench.launcher.deployments.described_store import DescribedStore
 from bench.launcher.deployments.placement import Placement
 from bench.launcher.deployments.replicated_store import ReplicatedStore
@@ -26,30 +25,17 @@ from bench.launcher.machines import preflight, scripts
 from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import Shell, on_all
 from bench.launcher.machines.site import Site, endpoint
+from bench.launcher.other_stores import bridge_recheck
 from bench.launcher.other_stores.store_description import filled
 from bench.launcher.programs import queries
 from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.supervision.program import Program, again
 from bench.launcher.supervision.supervisor import NodeFailed
-from plots.summary import Summary
+from plots.summary import RECHECK, Summary
 
 LOOPBACK = "127.0.0.1"
 PORTS_TRIED = 3
 BRIDGED_SERVERS = "--bridged-servers"
-# The exit code of `run-store --recheck-store` if the bridge runs, but the store does not serve.
-STORE_FAILS = 3
-# The runner ends that recheck earlier by its own limits, unless its node hangs.
-RECHECK_SECS = 60
-KILL_SECS = 15
-# The exit code of a runner whose program still ran when the launcher killed it.
-KILLED = 137
-# These two follow the name of the bridge.
-STORE_SERVES = (
-    "has stopped serving, but the store still serves a new bridge. So the old one hangs, has lost its connections, replies "
-    "wrongly, or waits for a call that the store has left unanswered. If the store is slow, use a smaller --batch-size. "
-    "The client says: {seen}"
-)
-STORE_UNKNOWN = "has stopped serving, and a new bridge could not show whether the store is the cause: see {log}"
 
 
 class BridgedStore(DescribedStore):
@@ -94,7 +80,7 @@ class BridgedStore(DescribedStore):
             "port": site.bridge_port,
             "host": _bridge_host(site),
             "hosts": ",".join(hosts),
-            # A store may ignore a new bridge that has the id of the old one, as a source of duplicates.
+            # With the old bridge's id, a store might drop the new bridge's requests as duplicates.
             "index": len(sites) - len(hosts) if is_recheck else site.node.index - len(hosts),
         }
         restarts = int(is_recheck)
@@ -125,48 +111,30 @@ class BridgedStore(DescribedStore):
 
     def stop_bridges(self, servers: Servers, failures: list[NodeFailed]) -> list[NodeFailed]:
         supervisor = servers.supervisor
+        failed = [failure.node for failure in failures]
         found = []
         # The end of a server or bridge would explain the clients' failures.
-        if all(failure.node.role == "client" for failure in failures):
-            found += self._recheck_for_first_unserved(servers, [failure.node for failure in failures])
-        known = {failure.node for failure in (*failures, *found)}
+        if all(node.role == "client" for node in failed):
+            found = self._recheck(servers, failed)
+        known = {*failed, *(failure.node for failure in found)}
         for node, code in supervisor.stop([program.node for program in servers.plan.bridges]).items():
             if code != 0 and node not in known and not supervisor.restarts(node):
                 found.append(supervisor.ended_badly(node, code))
         return found
 
-    def _recheck_for_first_unserved(self, servers: Servers, clients: list[Node]) -> list[NodeFailed]:
-        for client in clients:
-            summary = _summary_on_node(servers, client)
-            if _has_stopped_serving(summary) or summary.get("has_error_replies"):
-                return self._recheck_store(servers, client, summary)
-        return []
-
-    def _recheck_store(self, servers: Servers, client: Node, summary: Summary) -> list[NodeFailed]:
-        """Replaces the bridge of a client that got silence or errors, and tries the store through the new one.
-
-        Returns a failure of the old bridge if that has stopped serving, unless the store fails the new one too.
-        """
-        supervisor = servers.supervisor
-        site = _with_bridge_port(servers.shell_of(client), servers.site_of(client))
-        new = self._bridge(servers.sites, servers.plan.hosts, site, is_recheck=True)
-        with suppress(LaunchError):  # it has just ended
-            supervisor.end(new.node, "KILL")
-        if (code := supervisor.await_end(new.node, KILL_SECS)) != KILLED:
-            return [supervisor.ended_badly(new.node, code)]
-        # Both have the last lines of the old bridge, which the supervisor forgets when the new one starts.
-        if_served = supervisor.failure(new.node, STORE_SERVES.format(seen=summary["reasons"][0].rstrip(".")))
-        if_unknown = supervisor.failure(new.node, STORE_UNKNOWN.format(log=f"{again(1)}kvsbridge-{client.name}.log"))
-        servers.start(new)
-        code = supervisor.await_end(new.node, self.ready_secs + RECHECK_SECS)
-        if code == STORE_FAILS:
-            warn(str(supervisor.failure(new.node, "was replaced, and the store does not serve the new bridge either")))
+    def _recheck(self, servers: Servers, failed_clients: list[Node]) -> list[NodeFailed]:
+        """Keeps the result in the run's record, and returns the failure of a bridge that has stopped serving."""
+        summaries = {client: _summary_on_node(servers, client) for client in failed_clients}
+        client = bridge_recheck.choose_client(summaries)
+        if client is None:
             return []
-        if not _has_stopped_serving(summary):
-            return []
-        failure = if_served if code == 0 else if_unknown
-        failure.kind = "timeout"
-        return [failure]
+        shell = servers.shell_of(client)
+        site = _with_bridge_port(shell, servers.site_of(client))
+        bridge = self._bridge(servers.sites, servers.plan.hosts, site, is_recheck=True)
+        result, failures = bridge_recheck.recheck(servers.supervisor, shell, bridge, summaries[client], self.ready_secs)
+        if servers.record.store:
+            servers.record.store[RECHECK] = result
+        return failures
 
 
 class BridgedMembers(BridgedStore, ReplicatedStore):
@@ -208,11 +176,6 @@ def _check_servers_survived(servers: Servers) -> None:
     for node, code in servers.supervisor.stop(servers.nodes).items():
         if code != 0:
             raise servers.supervisor.ended_badly(node, code)
-
-
-def _has_stopped_serving(summary: Summary) -> bool:
-    """Whether the client has given up on its bridge. A wrong order sets `has_store_failed` too, although answers came."""
-    return summary.get("has_store_failed", False) and not summary.get("has_wrong_order", False)
 
 
 def _summary_on_node(servers: Servers, client: Node) -> Summary:

@@ -35,8 +35,8 @@ _MISSING_FILE = re.compile(
     r"|^(?! *batchkv: ).*no such file",
     re.IGNORECASE | re.MULTILINE,
 )
-# The first rule of the contract. A server with another protocol breaks it.
-FIRST_RULE = "must reply that a missing key has no value"
+# The contract's first rule, broken by silence or by a reply that begins with none of the marks of Redis' protocol.
+_OTHER_PROTOCOL = re.compile(r"must reply that a missing key has no value.*\n.*sent +\*.*\n.*\n *came +[^-+$:* ]")
 # A store may use this part of its node's memory.
 MEMORY_SHARE = 0.75
 # memcached has a table with an entry for each, and containers may allow a billion.
@@ -106,7 +106,7 @@ def advice(store: StoreDescription, programs: Path, failure: str) -> Iterator[st
         yield f"the store's directory is full. {_directory_cure(store)}"
     if "fatal error: concurrent map" in failure:
         yield "the connections share a Go map, so it needs a lock. To get a figure anyway, run with --connections 1"
-    if store.directory and not store.bridge and FIRST_RULE in failure:
+    if store.directory and not store.bridge and _OTHER_PROTOCOL.search(failure):
         yield NEEDS_BRIDGE
     if store.directory and _MISSING_FILE.search(failure):
         copied = f"only {', '.join(store.files)}" if store.files else "no file"

@@ -39,6 +39,7 @@ CLIENT_ERROR = "batchkv-client: "
 CONTRACT = "contract"
 TAIL_LINES = 15
 LOGIN_POLL_SECS = 0.01
+END_POLL_SECS = 0.01
 # The start of the line by which a server announces that it serves.
 READY = "ready "
 SUSPENDED = f"{scripts.SUSPENDED}\n".encode()
@@ -214,11 +215,8 @@ class _Running:
         with suppress(OSError):  # it may have ended already
             self._stdin.close()
 
-    def await_end(self, limit_secs: float) -> None:
-        self._reader.join(limit_secs)
-
     def join(self, deadline: float) -> None:
-        self.await_end(max(0.0, deadline - time.monotonic()))
+        self._reader.join(max(0.0, deadline - time.monotonic()))
         if self._reader.is_alive():
             self._process.kill()
             self._reader.join(1)
@@ -349,9 +347,16 @@ class Supervisor:
 
     def await_end(self, node: Node, limit_secs: float) -> int | None:
         """Waits until a program has ended, and returns its exit code. Returns None if it still runs at the time limit."""
+        deadline = time.monotonic() + limit_secs
+        # An interrupted `Thread.join` may mark the thread as ended, and `stop` would then not wait for the program.
+        while self.runs(node) and time.monotonic() < deadline:
+            time.sleep(END_POLL_SECS)
+        return self._running[node].exit_code
+
+    def log_and_tail(self, node: Node) -> tuple[Path, list[str]]:
+        """The path of a program's log, and its last lines."""
         running = self._running[node]
-        running.await_end(limit_secs)
-        return running.exit_code
+        return running.log.path, list(running.tail)
 
     def ended_as_told(self, node: Node) -> bool:
         return self._running[node].ended_as_told

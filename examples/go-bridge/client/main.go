@@ -1,4 +1,4 @@
-// A plain client of the example's server, without the benchmark and its bridge. Its rate shows what these two cost.
+// A plain client of the example's server. Compare its rate with the benchmark's to see the cost of the bridge.
 // It runs YCSB-B with theta 0.99, and checks no value.
 package main
 

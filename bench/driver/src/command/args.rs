@@ -103,7 +103,7 @@ pub(crate) struct RunStoreArgs {
     /// The program is a bridge to the store
     #[arg(long)]
     pub(crate) bridge: bool,
-    /// The runner writes and reads some keys through the bridge, and then ends. Its exit code is 3 if the store does not serve them
+    /// The runner reads and writes some keys through the bridge, and then ends. Its exit code is 3 if a read fails, and 4 if a write does
     #[arg(long, requires = "bridge")]
     pub(crate) recheck_store: bool,
     /// The store's program and its arguments

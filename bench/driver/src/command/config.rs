@@ -47,7 +47,7 @@ pub(crate) enum Overwrite {
 #[derive(Debug, Clone)]
 pub(crate) struct Config {
     /// `host:port` of each server, by its index; for another store the URL of each target.
-    /// Each client's bridge has another URL, so a store behind bridges has one name for all clients: `bridge://` and its servers.
+    /// The bridges' URLs differ between clients, so all clients name a bridged store by `bridge://` and its servers.
     pub(crate) hosts: Vec<String>,
     /// Another store, which is measured instead of servers of batchkv: the whole store, or each shard.
     pub(crate) targets: Vec<Target>,

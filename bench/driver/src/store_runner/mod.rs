@@ -4,7 +4,7 @@
 //!   The line [`CHECK`] is no signal: this process then fails if the store no longer answers.
 //! - The output is the store's own, and lines that end with [`READY`] or [`SUSPENDED`], or begin with [`NOTICE`].
 //! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
-//!   in the output: the launcher gives some codes a meaning. `--recheck-store` also has the code [`STORE_FAILS`].
+//!   in the output: the launcher gives some codes a meaning. `--recheck-store` also has [`READS_FAIL`] and [`WRITES_FAIL`].
 
 mod listeners;
 mod processes;
@@ -28,6 +28,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use self::processes::StoreProcesses;
 use self::resource_files::ResourceFiles;
+use self::store_recheck::Step;
 use crate::command::args::RunStoreArgs;
 use crate::run::end_signals::EndSignals;
 use crate::terminal::say;
@@ -43,8 +44,9 @@ const SCRATCH_PREFIX: &str = "batchkv-store-";
 const TOKEN_DIGITS: usize = 16;
 /// As a shell reports SIGKILL.
 const KILLED: u8 = 137;
-/// The bridge runs, but the store behind it does not serve.
-const STORE_FAILS: u8 = 3;
+/// The bridge runs, but the store does not serve it. bench/launcher/other_stores/bridge_recheck.py has the same codes.
+const READS_FAIL: u8 = 3;
+const WRITES_FAIL: u8 = 4;
 /// With fewer free bytes, a write of the store may have failed.
 const FREE_BYTES_MIN: u128 = 1 << 20;
 
@@ -178,11 +180,14 @@ async fn watch(
 /// The exit code after `--recheck-store`.
 async fn recheck_store(args: &RunStoreArgs) -> anyhow::Result<ExitCode> {
     let target = readiness::target(&args.target)?;
-    let Some(fault) = store_recheck::first_fault(&target).await? else {
+    let Some((step, fault)) = store_recheck::first_fault(&target).await? else {
         return Ok(ExitCode::SUCCESS);
     };
     notify(&fault);
-    Ok(STORE_FAILS.into())
+    Ok(match step {
+        Step::Read => READS_FAIL.into(),
+        Step::Write => WRITES_FAIL.into(),
+    })
 }
 
 fn notify(text: &str) {

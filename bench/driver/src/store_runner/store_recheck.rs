@@ -6,37 +6,42 @@ use anyhow::ensure;
 use batchkv_targets::{MemberConnection, SingleAnswer, Target};
 use tokio::time::{sleep, timeout};
 
-/// The keys are the hottest of the default workload. This many miss one of eight shards in only 1 of 600 placements.
+/// The hottest keys of the default workload. With eight shards, they reach all in 599 of 600 placements.
 const KEYS: usize = 64;
+/// No run has written this key. A full store may refuse it, although it accepts overwrites.
+const NEW_KEY: &str = "batchkv-new";
 /// The time limit for one read or write, with all its attempts. It allows for an election.
 const STEP_TIME: Duration = Duration::from_secs(10);
-/// No further key is tried after this time. bench/launcher/deployments/bridged_store.py waits for this time and three steps.
-const ALL_KEYS_TIME: Duration = Duration::from_secs(30);
+/// No further step begins after this time. The launcher waits longer than both limits together.
+const ALL_STEPS_TIME: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy)]
-enum Step {
+pub(super) enum Step {
     Read,
     Write,
 }
 
-/// Reads and writes each key, and returns the fault of the first that the store does not serve in time.
+/// Reads all keys, and then writes them. Returns the first step that the store does not serve in time, with its fault.
 /// This overwrites records of the run, so the clients must have ended.
 ///
 /// # Errors
 /// When the store answers, but too slowly for all keys.
-pub(super) async fn first_fault(target: &Target) -> anyhow::Result<Option<String>> {
+pub(super) async fn first_fault(target: &Target) -> anyhow::Result<Option<(Step, String)>> {
     let began = Instant::now();
+    let keys = (0..KEYS).map(|key| key.to_string());
+    let reads = keys.clone().map(|key| (Step::Read, key));
+    let writes = keys
+        .chain([NEW_KEY.to_owned()])
+        .map(|key| (Step::Write, key));
     let mut connection = None;
-    for key in 0..KEYS {
+    for (done, (step, key)) in reads.chain(writes).enumerate() {
         ensure!(
-            began.elapsed() < ALL_KEYS_TIME,
-            "the store is very slow: it has served only {key} of {KEYS} keys in {ALL_KEYS_TIME:?}"
+            began.elapsed() < ALL_STEPS_TIME,
+            "the store is very slow: it has answered only {done} commands in {ALL_STEPS_TIME:?}"
         );
-        for step in [Step::Read, Step::Write] {
-            if let Err(fault) = repeat_until_served(target, &mut connection, key, step).await {
-                return Ok(Some(fault));
-            }
+        if let Err(fault) = repeat_until_served(target, &mut connection, &key, step).await {
+            return Ok(Some((step, fault)));
         }
     }
     Ok(None)
@@ -45,10 +50,9 @@ pub(super) async fn first_fault(target: &Target) -> anyhow::Result<Option<String
 async fn repeat_until_served(
     target: &Target,
     connection: &mut Option<MemberConnection>,
-    key: usize,
+    key: &str,
     step: Step,
 ) -> Result<(), String> {
-    let key = key.to_string();
     let mut last_fault = "no answer came".to_owned();
     let attempts = async {
         while let Err(fault) = attempt(target, connection, key.as_bytes(), step).await {
@@ -59,7 +63,6 @@ async fn repeat_until_served(
     if timeout(STEP_TIME, attempts).await.is_ok() {
         return Ok(());
     }
-    // bench/launcher/study/check_study/results.py looks for the words about a read.
     let verb = match step {
         Step::Read => "read",
         Step::Write => "written",

@@ -23,6 +23,7 @@ from bench.launcher.common.flag_words import flag_value
 from bench.launcher.common.terminal import note, say
 from bench.launcher.faults import user_namespace
 from bench.launcher.other_stores.known_stores import STORES
+from bench.launcher.other_stores.store_description import NEEDS_BRIDGE
 from bench.launcher.result_files.results import check_logs
 from bench.launcher.study.analysis.report import report
 from bench.launcher.study.check_study import loads, results
@@ -165,7 +166,8 @@ class Check(Series):
             return result
         self._runs_with_bugs.append(outcome)
         command = self.command(request) if "--bin-dir" in self.values else request.command
-        lines = [result.text, load.hint, f"files: {outcome.files}", f"repeat: {command}"]
+        advice = NEEDS_BRIDGE if NEEDS_BRIDGE in complaints and NEEDS_BRIDGE not in result.text else ""
+        lines = [result.text, load.hint, advice, f"files: {outcome.files}", f"repeat: {command}"]
         return replace(result, text="\n".join(filter(None, lines)))
 
     def _run(self, request: Request) -> tuple[Outcome, str]:

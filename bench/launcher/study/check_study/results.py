@@ -15,7 +15,7 @@ from bench.launcher.machines.scripts import STORE_DISK_FULL
 from bench.launcher.study.engine.outcome import Outcome
 from bench.launcher.supervision.supervisor import CONTRACT
 from plots import violation_text
-from plots.summary import WRONG_ANSWERS, Summary
+from plots.summary import READS_FAIL, RECHECK, WRITES_FAIL, WRONG_ANSWERS, Summary
 
 PASSED, BUG, NOT_TRIED = "passed", "BUG", "not tried"
 # The share of its operations that a replicated store may fail outside faults, as in an election on a busy machine.
@@ -33,8 +33,7 @@ STOPPED_ANSWERING = (HANGS, "the store no longer answers")
 ENDED = "the store ended"
 # The kernel holds a killed server's port for a minute, unless the server sets SO_REUSEADDR.
 PORT_TAKEN = "address already in use"
-# The runner's words for a store that fails the gets of a new bridge. Even a full store answers gets.
-UNREADABLE = "could not be read within"
+BRIDGE_OR_STORE = "operations have failed or got no answer, and the cause may be in the bridge or in the store: see above"
 BRIDGE_HINT = "the bug may be in the store, in its client library or in the bridge"
 # A store may free space before it ends. Then only the system's error in its own output shows the full disk.
 _FULL_DISK = re.compile(f"{STORE_DISK_FULL}|no space left on device", re.IGNORECASE)
@@ -84,35 +83,39 @@ def judge(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool =
 def through_bridge(result: Result, outcome: Outcome, complaints: str) -> Result:
     """Corrects the `result` of `judge` for a store behind a bridge. Silence, hang-ups and errors may have either as their cause."""
     summary = outcome.summary or {}
-    with_hint = replace(result, text=f"{result.text}\n{BRIDGE_HINT}")
-    if _wrong_answer(summary):
-        return with_hint
-    if outcome.has_failed_server:
-        return result
+    if result.status == BUG and _has_wrong_reply(outcome):
+        return replace(result, text=f"{result.text}\n{BRIDGE_HINT}")
     if outcome.has_failed_bridge:
         # Each further load would wait as long for a bridge that hangs.
         hangs = any(it["role"] == "bridge" and it["kind"] == "timeout" for it in outcome.failures)
         return Result(NOT_TRIED, complaints, hangs and not summary.get("events"), "a bridge has failed: see above")
-    if UNREADABLE in complaints and not result.inconclusive_reason:
-        return Result(BUG, f"{complaints}\n{BRIDGE_HINT}", ends_check=not summary.get("events"))
-    if result.status == NOT_TRIED and summary.get("has_error_replies"):
-        return _of_bridge_errors(result, summary)
-    if result.status != BUG:
+    if outcome.has_failed_server or result.status == PASSED or result.inconclusive_reason:
         return result
-    breach = outcome.failure(CONTRACT)
-    has_wrong_reply = breach is not None and not _has_only_failed_replies(breach["message"])
-    if has_wrong_reply or summary.get("has_store_failed"):
-        return with_hint
-    in_doubt = "the bridge has hung up or left commands unanswered, and the cause may be in it or in the store: see above"
-    return replace(result, status=NOT_TRIED, inconclusive_reason=in_doubt)
+    if _has_failed_recheck(summary, result):
+        return Result(BUG, f"{result.text}\n{complaints}\n{BRIDGE_HINT}", ends_check=not summary.get("events"))
+    has_failed_operations = summary.get("has_error_replies") or summary.get("has_hang_ups")
+    is_full = _says_it_is_full(" ".join(it["reason"] for it in summary.get("findings", ())))
+    if result.status == BUG or (has_failed_operations and not is_full):
+        return replace(result, status=NOT_TRIED, inconclusive_reason=BRIDGE_OR_STORE)
+    return result
 
 
-def _of_bridge_errors(result: Result, summary: Summary) -> Result:
-    """A bridge also replies with an error if a server hangs or drops a connection. Only a full store is known to refuse."""
-    if result.inconclusive_reason or _says_it_is_full(_reason(summary, "refused", "unknown") or ""):
-        return result
-    in_doubt = "the bridge has replied with errors, and these may hide a server that hangs or drops connections: see above"
-    return replace(result, inconclusive_reason=in_doubt)
+def _has_wrong_reply(outcome: Outcome) -> bool:
+    summary = outcome.summary or {}
+    if breach := outcome.failure(CONTRACT):
+        return not _has_only_failed_replies(breach["message"])
+    return bool(_wrong_answer(summary) or summary.get("has_wrong_order"))
+
+
+def _has_failed_recheck(summary: Summary, result: Result) -> bool:
+    """Whether the store has failed a new bridge, and no event excuses that. A library may need all servers for its start."""
+    events = summary.get("events", ())
+    actions = [event["action"] for event in events]
+    if _missed_event(events) or _slow_restart(events) or actions.count("kill") > actions.count("restart"):
+        return False
+    recheck = summary.get("store", {}).get(RECHECK)
+    # A full store refuses writes, but it answers gets.
+    return recheck == READS_FAIL or (recheck == WRITES_FAIL and result.status == BUG)
 
 
 def _of_contract_and_failures(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool) -> Result:

@@ -279,6 +279,10 @@ FAILED_BRIDGE = FAILED_SERVER | {"role": "bridge", "node": "node1"}
 HAS_STOPPED = SOUND | {"findings": found("failed"), "has_store_failed": True}
 
 
+def rechecked(result: str) -> dict:
+    return {"store": {"recheck": result}}
+
+
 def with_errors(reply: str) -> dict:
     return SOUND | {"findings": [{"rule": "unknown", "reason": f'it answers "{reply}"'}], "has_error_replies": True}
 
@@ -291,7 +295,15 @@ def breach(came: str) -> dict:
     ("failures", "summary", "status", "is_inconclusive"),
     [
         ([], SOUND, PASSED, False),
-        ([], HAS_STOPPED, BUG, False),
+        ([], HAS_STOPPED, NOT_TRIED, True),
+        ([], HAS_STOPPED | rechecked("reads-fail"), BUG, False),
+        ([], HAS_STOPPED | rechecked("writes-fail"), BUG, False),
+        ([], HAS_STOPPED | rechecked("reads-fail") | {"events": [restart(0) | {"action": "kill"}]}, NOT_TRIED, True),
+        ([], HAS_STOPPED | rechecked("reads-fail") | {"events": [restart(30)]}, NOT_TRIED, False),
+        ([], HAS_STOPPED | {"has_wrong_order": True}, BUG, False),
+        ([], SOUND | rechecked("reads-fail"), PASSED, False),
+        ([], with_errors("ERR timeout") | rechecked("reads-fail"), BUG, False),
+        ([], with_errors("ERR no") | rechecked("writes-fail"), NOT_TRIED, True),
         ([FAILED_BRIDGE], HAS_STOPPED, NOT_TRIED, True),
         ([FAILED_BRIDGE], SOUND, NOT_TRIED, True),
         ([FAILED_BRIDGE], SOUND | {"findings": found("lost-writes")}, BUG, False),

@@ -60,8 +60,8 @@ pub(super) struct ResourceUse<'a> {
     /// Whether an open loop reached its rate.
     pub(super) has_offered_rate: bool,
     pub(super) shares_machines: bool,
-    /// Whether only programs with the same node name share a machine. It is known only in a run with bridges.
-    pub(super) has_machine_for_each_name: bool,
+    /// On real nodes. Only the programs with the same node name then share a machine.
+    pub(super) is_colocated_with_bridges: bool,
     pub(super) nodes: &'a [NodeUsage],
     pub(super) busiest_server_thread: Option<f64>,
     pub(super) busiest_worker: Option<f64>,
@@ -179,9 +179,9 @@ impl ResourceUse<'_> {
 
     /// Names the CPU time of the bridges on the full machine of `node`. With over half of its busy time, they are the bottleneck.
     fn with_bridge_share(&self, full: Bottleneck, node: &NodeUsage) -> Bottleneck {
-        let is_one_machine = self.shares_machines && !self.has_machine_for_each_name;
-        let is_there = |it: &&BridgeCpu| is_one_machine || it.node == node.name;
-        let bridges = self.bridges.iter().filter(is_there);
+        let is_one_machine = self.shares_machines && !self.is_colocated_with_bridges;
+        let is_on_machine = |it: &&BridgeCpu| is_one_machine || it.node == node.name;
+        let bridges = self.bridges.iter().filter(is_on_machine);
         let share = bridges.map(BridgeCpu::cores).sum::<f64>() / node.usage.busy_cores();
         if share > 0.5 {
             let text = format!("the bridge, which uses {} of {}", percent(share), full.text);

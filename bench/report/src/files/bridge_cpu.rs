@@ -41,6 +41,10 @@ pub(super) fn busiest(bridges: &[BridgeCpu]) -> Option<&BridgeCpu> {
 
 /// The cores of a client's bridge; 0 for a server, and for a client without one.
 pub(super) fn cores_of_client(bridges: &[BridgeCpu], node: &NodeUsage) -> f64 {
-    let is_its = |it: &&BridgeCpu| node.role == Role::Client && it.node == node.name;
-    bridges.iter().filter(is_its).map(BridgeCpu::cores).sum()
+    let is_of_node = |it: &&BridgeCpu| node.role == Role::Client && it.node == node.name;
+    bridges
+        .iter()
+        .filter(is_of_node)
+        .map(BridgeCpu::cores)
+        .sum()
 }

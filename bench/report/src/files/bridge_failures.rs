@@ -45,9 +45,6 @@ pub(super) fn causes(run_record: &str) -> Result<Causes, String> {
 impl Failure {
     fn in_words(&self, role: &str) -> String {
         let node = self.node.as_deref().unwrap_or_default();
-        format!(
-            "The {role} of {node} {}. Its log is kvs{role}-{node}.log.",
-            self.reason
-        )
+        format!("The {role} of {node} {}; look at its log.", self.reason)
     }
 }

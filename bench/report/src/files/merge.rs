@@ -159,6 +159,7 @@ fn name_failed_programs(dir: &Path, judgement: &mut Judgement, extension: &mut S
     let causes = parse(dir, bridge_failures::RUN_FILE, bridge_failures::causes);
     let causes = causes.unwrap_or_default();
     if causes.are_bridges {
+        // The bridges explain that answers were missing, but not a wrong order.
         extension.has_store_failed = extension.has_wrong_order;
     }
     let of_clients = mem::take(&mut judgement.findings);

@@ -281,7 +281,7 @@ impl Summary {
         let used = ResourceUse {
             has_offered_rate: self.offered.is_some() && !has_missed_rate,
             shares_machines: reports.any(|report| report.on_client_machine == Some(true)),
-            has_machine_for_each_name: self.has_bridges_on_server_machines(),
+            is_colocated_with_bridges: self.has_bridges_on_server_machines(),
             nodes: &self.nodes,
             busiest_server_thread: self.busiest_server_thread(extension),
             busiest_worker: self.busiest_worker,

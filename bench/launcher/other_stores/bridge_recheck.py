@@ -1,0 +1,73 @@
+"""Tells a failed bridge from a failed store: it replaces the bridge of a failed client, and tries the store through the new one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from bench.launcher.common.errors import LaunchError, SshFailed
+from bench.launcher.common.terminal import warn
+from bench.launcher.machines.nodes import Node
+from bench.launcher.machines.shell import Shell
+from bench.launcher.supervision.program import Program
+from bench.launcher.supervision.supervisor import NodeFailed, Supervisor
+from plots.summary import READS_FAIL, WRITES_FAIL, Summary
+
+# The result of `run-store --recheck-store`, by its exit code. Any other code says nothing about the store.
+RESULTS: dict[int | None, str] = {0: "serves", 3: READS_FAIL, 4: WRITES_FAIL}
+UNKNOWN = "unknown"
+# The exit code of a runner whose program still ran when the launcher killed it.
+KILLED = 137
+KILL_SECS = 15
+# Longer than the runner's own limits for the recheck.
+RECHECK_SECS = 60
+
+
+def choose_client(summaries: Mapping[Node, Summary]) -> Node | None:
+    """The failed client whose bridge is replaced: one that has given up, or else one that got error replies."""
+    given_up = [client for client, summary in summaries.items() if _has_given_up(summary)]
+    with_errors = [client for client, summary in summaries.items() if summary.get("has_error_replies")]
+    return next(iter([*given_up, *with_errors]), None)
+
+
+def recheck(supervisor: Supervisor, shell: Shell, bridge: Program, summary: Summary, ready_secs: int) -> tuple[str, list[NodeFailed]]:
+    """Starts the new `bridge` in place of the old one, whose client has this summary.
+
+    Returns the recheck's result, and a failure of the old bridge if the client has given up and the store is not the cause.
+    """
+    with suppress(LaunchError):  # it has just ended
+        supervisor.end(bridge.node, "KILL")
+    if (code := supervisor.await_end(bridge.node, KILL_SECS)) != KILLED:
+        return UNKNOWN, [supervisor.ended_badly(bridge.node, code)]
+    # The supervisor forgets the old bridge's last lines when the new one starts.
+    old_log, old_tail = supervisor.log_and_tail(bridge.node)
+    warn(f"the client on {bridge.node.name} got silence or errors, so the launcher tries the store through a new bridge")
+    supervisor.start(shell, bridge)
+    result = RESULTS.get(supervisor.await_end(bridge.node, ready_secs + RECHECK_SECS), UNKNOWN)
+    of_new = supervisor.failure(bridge.node, "was replaced, and the store does not serve the new bridge either")
+    if of_new.kind == SshFailed.kind:
+        return result, [of_new]
+    if result in (READS_FAIL, WRITES_FAIL):
+        warn(str(of_new))
+        return result, []
+    if not _has_given_up(summary):
+        return result, []
+    of_old = NodeFailed(bridge.node, _stopped_text(bridge.node, summary, result), old_log, old_tail)
+    of_old.kind = "timeout"
+    return result, [of_old]
+
+
+def _stopped_text(bridge: Node, summary: Summary, result: str) -> str:
+    """Completes a sentence that begins with the bridge's name."""
+    if result == UNKNOWN:
+        return f"has stopped serving. A new bridge could not try the store, see again-1-kvsbridge-{bridge.name}.log"
+    return (
+        "has stopped serving, but the store still serves a new bridge. Usually the old one hangs, or has lost its connections. "
+        "It may also wait for a call that the store has left unanswered; if the store is slow, use a smaller --batch-size. "
+        f"The client says: {summary['reasons'][0].partition('; look at')[0].rstrip('.')}"
+    )
+
+
+def _has_given_up(summary: Summary) -> bool:
+    """Whether the client has ended for lack of service. A wrong order sets `has_store_failed` too, although answers came."""
+    return summary.get("has_store_failed", False) and not summary.get("has_wrong_order", False)
