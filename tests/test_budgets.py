@@ -61,7 +61,7 @@ def test_a_small_disk_takes_any_number_of_overwrites_and_always_deletes(servers:
 @needs_root
 def test_a_directory_that_release_0_1_1_has_wedged_recovers(servers: Servers, tmp_path: Path) -> None:
     released = subprocess.check_output([CHECKOUT / "tests/released-server.sh", "365a309a"], text=True).strip()
-    step = re.search(r"^    (cp DIR/journal.*)$", (CHECKOUT / "docs/records-on-disk.md").read_text(), re.M)[1]
+    step = re.search(r"^    (cp DIR/journal.*)$", (CHECKOUT / "docs/upgrades.md").read_text(), re.M)[1]
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
     with disk(tmp_path / "disk", "400m") as (seen, _), Servers(elsewhere, Path(released), ports=()) as old_servers:

@@ -117,11 +117,18 @@ def test_a_wrong_address_is_not_blamed_on_the_store(tmp_path: Path) -> None:
                 assert cure in complaint and "The store must" not in complaint
 
 
-def test_etcd_warns_and_says_why_it_refuses(tmp_path: Path) -> None:
-    with store(f"{ETCD} --quota-backend-bytes 104858", tmp_path) as address:
+def test_etcd_says_that_a_transaction_is_too_long(tmp_path: Path) -> None:
+    # On a busy machine the records load in smaller batches, and would fill a small quota before any batch is too long.
+    with store(ETCD, tmp_path) as address:
         target = f"--target etcd://{address}"
         until(lambda: "there is no key" in client(f"get k {target}", None), "etcd's leader")
         assert "too many operations" in client(f"{SHORT} {target} --target-options txn-ops=200 --batch-size 200 --value-bytes 32", 1)
+
+
+def test_etcd_warns_of_its_quota_and_says_that_it_is_full(tmp_path: Path) -> None:
+    with store(f"{ETCD} --quota-backend-bytes 104858", tmp_path) as address:
+        target = f"--target etcd://{address}"
+        until(lambda: "there is no key" in client(f"get k {target}", None), "etcd's leader")
         said = client(f"{SHORT} {target} --records 20000", 1)
         assert "its quota is 0.1 MiB" in said
         assert "database space exceeded" in said
