@@ -51,8 +51,8 @@ The default is logs/latest.
 Examples:
   batchkv report logs/latest
   batchkv report studies/course"""
-# The first is the default.
-EXAMPLES = ("go-store", "go-bridge")
+EXAMPLE = Path("examples/go-store")  # the default
+EXAMPLES = (EXAMPLE.name, "go-bridge")
 EXAMPLE_USAGE = """\
 Usage: batchkv example [NAME]
 
@@ -130,10 +130,10 @@ def example(argv: list[str]) -> int:
     if "-h" in argv or "--help" in argv:
         say(EXAMPLE_USAGE)
         return 0
-    name = " ".join(argv) or EXAMPLES[0]
+    name = " ".join(argv) or EXAMPLE.name
     if name not in EXAMPLES:
         raise UsageError(f"unknown example {name!r}; choose one of {', '.join(EXAMPLES)}")
-    copy = Path("examples", name)
+    copy = EXAMPLE.with_name(name)
     if copy.exists():
         raise UsageError(f"{copy} exists already: move it away, or use another directory")
     shutil.copytree(installation.SOURCES / name.replace("-", "_"), copy, copy_function=shutil.copyfile)
