@@ -32,7 +32,7 @@ PROGRAMS = {
     "chromium": "sudo apt-get install chromium",
 }
 SINGLE_STORES = "batchkv batchkv-resp redis valkey memcached"
-REPLICATED_STORES = "batchkv-replicated redis-replicated"
+REPLICATED_STORES = "batchkv-replicated redis-replicated etcd-replicated"
 SHORT_RUN = "--records 100000 --secs 3 --warmup-secs 1"
 
 M510 = Rehearsal("m510", "-- --testbed m510")
@@ -149,8 +149,11 @@ FULL_CACHE = ClientSeries(
     {"a full cache": "--key-prefix a", "then other keys with larger values": "--key-prefix b --value-bytes 1000"},
     {
         "batchkv": _with_flags("batchkv", "--max-memory 48MiB --when-full evict"),
-        "Valkey, `allkeys-lru`": _with_flags("valkey", "--maxmemory 48mb --maxmemory-policy allkeys-lru"),
-        "Valkey, `allkeys-lfu`": _with_flags("valkey", "--maxmemory 48mb --maxmemory-policy allkeys-lfu"),
+        **{
+            f"{store.title()}, `{policy}`": _with_flags(store, f"--maxmemory 48mb --maxmemory-policy {policy} --maxmemory-samples 10")
+            for store in ("redis", "valkey")
+            for policy in ("allkeys-lru", "allkeys-lfu")
+        },
     },
     client_series.hit_rate,
     lambda share: f"{100 * share:.1f} %",
@@ -180,7 +183,8 @@ FULL_ROUNDS = RunSeries(
 FAILOVER = StoreSeries(
     "failover",
     f"{REPLICATED_STORES} --event '3s kill leader' --down-after-ms 500",
-    ("--workload A --rate 8000",),
+    # etcd must sustain this rate on two cores, and load its records within seconds.
+    ("--workload A --rate 4000 --records 10000",),
     store_series.failover,
 )
 
@@ -206,7 +210,6 @@ BRIDGE = BridgeSeries(
 CHECKS = Checks(
     "checks", ("tests/stores/single.toml", "tests/stores/raft.toml", "batchkv-replicated", "etcd-replicated", "redis-replicated-async")
 )
-PLANTED_BUGS = PlantedBugs("planted-bugs", runs=3)
 
 PICTURES = Pictures(
     "pictures",
@@ -219,6 +222,9 @@ PICTURES = Pictures(
             "sweep.png": "sweep/throughput-batch-size.png"
         },
         "./run-study.sh knee --p99 5ms -- --store redis --records 100000 --secs 3": {"knee.png": "knee/knee.png"},
+        "./run-study.sh check tests/stores/raft.toml --server-args leader-reads-its-copy": {
+            "violation.png": "check/*/latest/violation.png"
+        },
     },
 )
 
@@ -242,5 +248,7 @@ SECTIONS: tuple[Section, ...] = (
     EVENTS,
     KNOWN_DELAYS,
     BRIDGE,
+    CHECKS,
+    PlantedBugs("planted-bugs", runs=3),
     PICTURES,
 )
