@@ -1,6 +1,6 @@
 """Measures every figure of bench/RESULTS.md on this machine, writes its tables, and draws the pictures of all documents.
 
-It takes about two and a half hours on two cores, in which nothing else should run.
+It takes about two hours on two cores, in which nothing else should run.
 It needs Redis, Valkey, memcached, etcd, memtier_benchmark, Go and Chromium in PATH, and asks sudo for emulated links and small disks.
 The runs' files are in studies/results-COMMIT. The same command resumes an interrupted measurement.
 """

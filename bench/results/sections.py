@@ -142,7 +142,8 @@ def _with_flags(store: str, flags: str) -> Store:
     return replace(STORES[store], flags=f"{STORES[store].flags} {flags}")
 
 
-# With its default of 5 samples for an eviction, Redis 8.8.0 refuses a few puts of the second load, which makes its run INVALID.
+# Redis 8.8.0 refuses a put if its search for a key to evict finds none. The second load leaves its hash table mostly empty,
+# so that happens with 5 or 10 samples, and makes the run INVALID. Each further sample lengthens the search.
 FULL_CACHE = ClientSeries(
     "full-cache",
     "batchkv-client --cache --workload C --tasks 4 --in-flight 1024 --rate 250000 --warmup-secs 15 --secs 3",
@@ -150,7 +151,7 @@ FULL_CACHE = ClientSeries(
     {
         "batchkv": _with_flags("batchkv", "--max-memory 48MiB --when-full evict"),
         **{
-            f"{store.title()}, `{policy}`": _with_flags(store, f"--maxmemory 48mb --maxmemory-policy {policy} --maxmemory-samples 10")
+            f"{store.title()}, `{policy}`": _with_flags(store, f"--maxmemory 48mb --maxmemory-policy {policy} --maxmemory-samples 32")
             for store in ("redis", "valkey")
             for policy in ("allkeys-lru", "allkeys-lfu")
         },

@@ -27,7 +27,7 @@ PLOT_REQUIREMENTS = CHECKOUT / "plots" / "requirements.txt"
 # The packages whose name differs from their program's.
 PACKAGES = {"batchkv-client": "batchkv-driver"}
 # The time that the first build of client and server takes on one core, with a minimal server and with a whole one.
-# These are upper estimates: the builds in bench/RESULTS.md, and a third more for a busy host. A fast CPU needs about half.
+# These are upper estimates, for a Xeon of 2.0 GHz on a busy host. A fast CPU needs about half.
 FIRST_BUILD_CPU_SECS = {True: 500, False: 1100}
 # What a server's version says if the server lacks its optional parts.
 MINIMAL = "(minimal)"
