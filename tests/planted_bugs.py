@@ -71,6 +71,7 @@ def main() -> int:
         shown = (missed or found)[0]
         print(f"{bug:<26} {BUGS[bug]:<17} {len(found) - len(missed)} of {len(found)}  {shown.status}: {shown.text}", flush=True)
         code |= len(found) - len(missed) < FOUND_SHARE_MIN * len(found)
+    print(f"bugs tried: {len(arguments.bugs or BUGS)}")
     return code
 
 

@@ -223,7 +223,10 @@ def test_the_last_lines_of_checks_and_the_counts_of_planted_bugs_become_rows() -
     rows = replace(sections.CHECKS, stores=("a", "b")).rows([{"secs": 1, "printed": text} for text in printed])
     assert [row["result"] for row in rows] == ["no bug in 9 loads", "a bug in pause, cut"]
     counts = "one-bug    races   3 of 3  BUG: 1 of 2  gets\n  a second line\nanother    races   2 of 3  passed: x\n"
-    assert sections.PlantedBugs("", 3).rows(counts) == [{"load": "`races`", "bugs": "2", "runs that found their bug": "5 of 6"}]
+    section = sections.PlantedBugs("", 3)
+    assert section.rows(f"{counts}bugs tried: 2\n") == [{"load": "`races`", "bugs": "2", "runs that found their bug": "5 of 6"}]
+    with pytest.raises(LaunchError, match="has ended early"):
+        section.rows(counts)
 
 
 @needs_programs

@@ -15,6 +15,8 @@ from bench.results.section import FOUND_BUG, Data, run_script
 PLANTED_BUGS = "tests/planted_bugs.py"
 # A line of that script: the bug, its load, and the runs that found it.
 FOUND = re.compile(r"^\S+ +(\S+) +(\d+) of (\d+)  ", re.MULTILINE)
+# The script's last line. Its exit code 1 may mean a missed bug or a crash.
+ALL_TRIED = "bugs tried: "
 LAST_LINES = re.compile(r"^(?:A bug showed in: (.*)\.|No bug was found in (\d+ loads?)\..*)$", re.MULTILINE)
 
 
@@ -69,11 +71,11 @@ class PlantedBugs:
         return printed.read_text(encoding="utf-8")
 
     def rows(self, data: Data) -> list[Row]:
+        if ALL_TRIED not in data:
+            raise LaunchError(f"{PLANTED_BUGS} has ended early: {data}")
         by_load: dict[str, list[tuple[int, int]]] = {}
         for load, found, runs in FOUND.findall(data):
             by_load.setdefault(load, []).append((int(found), int(runs)))
-        if not by_load:
-            raise LaunchError(f"{PLANTED_BUGS} has printed no counts: {data}")
         return [
             {
                 "load": f"`{load}`",
