@@ -28,7 +28,7 @@ PICTURES = {
     "latency-parts": (
         "Latency in parts",
         "Fill: until the operation's batch was closed. Queue: until its frame was written. "
-        "Service: network and server, until its answer was decoded. Total: all of it.",
+        "Service: until its answer was decoded. Total: all of it.",
     ),
     "latency-over-time": ("Latency over time", "Each second's own percentiles."),
     "nodes": ("Resource usage of the nodes", "Each machine's CPU and its network in the busier direction, and the resident memory of its programs."),

@@ -23,10 +23,11 @@ def details(summary: Summary) -> list[Table]:
 
 def _latency_table(summary: Summary) -> Table:
     """The latency of operations, its parts, and that of each kind; without rows if nothing was measured."""
+    bridge = "bridge, " if deployment.bridged_servers(summary) else ""
     meanings = {
         "fill": "until its batch was closed",
         "queue": "until its frame was written",
-        "service": "network and server, until its answer was decoded",
+        "service": f"{bridge}network and server, until its answer was decoded",
         "server": "of the service: from reading a frame to finishing its answers",
         "network": "of the service: the rest, waiting in sockets included",
         "total": "from its start to its answer",

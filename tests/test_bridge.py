@@ -19,7 +19,7 @@ from test_deployments import rules
 from test_own_store import BY_TIME, CHECKS, LOAD, LOCAL, SMALL, summary_of
 from user_shell import UserShell, read_json
 
-from bench.launcher.study.check_study.results import BUG, NOT_TRIED, PASSED
+from bench.launcher.study.check_study.results import BRIDGE_OR_STORE, BUG, NOT_TRIED, PASSED
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(not shutil.which("go"), reason="go is missing: apt-get install golang-go")]
 nodes = test_ssh.nodes
@@ -89,6 +89,7 @@ def test_the_example_passes_all_checks_and_the_report_has_its_bridges(real: Laun
     assert "the latencies include it" in done.stdout and "node0 median" not in done.stdout
     page = (real.latest / "report.html").read_text()
     assert all(words in page for words in ("3 servers, 2 clients", "All latencies include the bridge", "CPU time of the bridges"))
+    assert "bridge, network and server" in page
     assert real.processes() == []
 
 
@@ -155,12 +156,22 @@ def test_a_bug_of_the_store_shows_through_its_bridge(changes: list[Change], word
 
 
 def test_a_hung_bridge_is_blamed_although_an_earlier_client_got_errors(real: Launcher, tmp_path: Path) -> None:
-    fault = 'if os.Getenv("INDEX") == "1" { select {} }; if seen%50 == 0 { return os.ErrInvalid }'
+    fault = 'if os.Getenv("INDEX") == "1" { select {} }; seen = -1 << 60; return os.ErrInvalid'
     store = Path(example(tmp_path, after_some_operations(BRIDGE, CALL, fault, "os")))
     store.write_text(store.read_text().replace('"bin/bridge', '"INDEX={index} bin/bridge'))
     load = ("--records", "10", "--batch-size", "2", "--secs", "4", "--warmup-secs", "0")
     summary = summary_of(real, "1", "2", "--store", str(store), *LOCAL, *load, code=1)
+    assert read_json(real.latest / "client-node1/summary.json")["has_error_replies"]
     assert summary["reasons"][0].startswith("The bridge of node2 has stopped serving") and summary["store"]["recheck"] == "serves"
+
+
+def test_neither_is_blamed_if_the_store_hangs_and_the_new_bridge_does_not_start(tmp_path: Path) -> None:
+    store = Path(example(tmp_path, SERVER_HANGS))
+    store.write_text(store.read_text().replace('"bin/bridge', '"test {index} = 0 && bin/bridge'))
+    result = try_load("races", ["--store", str(store)], 1, tmp_path / "logs", PROGRAMS, has_bridge=True)
+    assert (result.status, result.inconclusive_reason) == (NOT_TRIED, BRIDGE_OR_STORE), result
+    summary = read_json(tmp_path / "logs/latest/summary.json")
+    assert summary["store"]["recheck"] == "unknown" and "The bridge of" not in " ".join(summary["reasons"])
 
 
 def test_a_bridge_that_never_connects_again_is_blamed_after_a_restart(real: Launcher, tmp_path: Path) -> None:

@@ -113,7 +113,7 @@ class BridgedStore(DescribedStore):
         supervisor = servers.supervisor
         failed = [failure.node for failure in failures]
         found = []
-        # The end of a server or bridge would explain the clients' failures.
+        # The recheck is needed only if no failed server or bridge explains the clients' failures.
         if all(node.role == "client" for node in failed):
             found = self._recheck(servers, failed)
         known = {*failed, *(failure.node for failure in found)}

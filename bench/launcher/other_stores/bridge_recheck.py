@@ -13,14 +13,17 @@ from bench.launcher.supervision.program import Program
 from bench.launcher.supervision.supervisor import NodeFailed, Supervisor
 from plots.summary import READS_FAIL, WRITES_FAIL, Summary
 
+SERVES, UNKNOWN = "serves", "unknown"
 # The result of `run-store --recheck-store`, by its exit code. Any other code says nothing about the store.
-RESULTS: dict[int | None, str] = {0: "serves", 3: READS_FAIL, 4: WRITES_FAIL}
-UNKNOWN = "unknown"
+RESULTS: dict[int | None, str] = {0: SERVES, 3: READS_FAIL, 4: WRITES_FAIL}
 # The exit code of a runner whose program still ran when the launcher killed it.
 KILLED = 137
 KILL_SECS = 15
-# Longer than the runner's own limits for the recheck.
+# Longer than STEP_TIME and ALL_STEPS_TIME of the runner's store_recheck.rs together.
 RECHECK_SECS = 60
+# Each completes a sentence that begins with the bridge's name.
+NOT_SERVED = "was replaced, and the store does not serve the new bridge either"
+NOT_RECHECKED = "was replaced, but the new bridge could not try the store, so the cause may be in the bridge or in the store"
 
 
 def choose_client(summaries: Mapping[Node, Summary]) -> Node | None:
@@ -33,7 +36,7 @@ def choose_client(summaries: Mapping[Node, Summary]) -> Node | None:
 def recheck(supervisor: Supervisor, shell: Shell, bridge: Program, summary: Summary, ready_secs: int) -> tuple[str, list[NodeFailed]]:
     """Starts the new `bridge` in place of the old one, whose client has this summary.
 
-    Returns the recheck's result, and a failure of the old bridge if the client has given up and the store is not the cause.
+    Returns the recheck's result, and a failure of the old bridge if its client has given up although the store serves the new one.
     """
     with suppress(LaunchError):  # it has just ended
         supervisor.end(bridge.node, "KILL")
@@ -44,23 +47,22 @@ def recheck(supervisor: Supervisor, shell: Shell, bridge: Program, summary: Summ
     warn(f"the client on {bridge.node.name} got silence or errors, so the launcher tries the store through a new bridge")
     supervisor.start(shell, bridge)
     result = RESULTS.get(supervisor.await_end(bridge.node, ready_secs + RECHECK_SECS), UNKNOWN)
-    of_new = supervisor.failure(bridge.node, "was replaced, and the store does not serve the new bridge either")
+    # A new bridge that does not start may wait for a hung store, or may have a fault of its own.
+    of_new = supervisor.failure(bridge.node, NOT_RECHECKED if result == UNKNOWN else NOT_SERVED)
     if of_new.kind == SshFailed.kind:
         return result, [of_new]
-    if result in (READS_FAIL, WRITES_FAIL):
+    if result != SERVES:
         warn(str(of_new))
         return result, []
     if not _has_given_up(summary):
         return result, []
-    of_old = NodeFailed(bridge.node, _stopped_text(bridge.node, summary, result), old_log, old_tail)
+    of_old = NodeFailed(bridge.node, _stopped_text(summary), old_log, old_tail)
     of_old.kind = "timeout"
     return result, [of_old]
 
 
-def _stopped_text(bridge: Node, summary: Summary, result: str) -> str:
+def _stopped_text(summary: Summary) -> str:
     """Completes a sentence that begins with the bridge's name."""
-    if result == UNKNOWN:
-        return f"has stopped serving. A new bridge could not try the store, see again-1-kvsbridge-{bridge.name}.log"
     return (
         "has stopped serving, but the store still serves a new bridge. Usually the old one hangs, or has lost its connections. "
         "It may also wait for a call that the store has left unanswered; if the store is slow, use a smaller --batch-size. "

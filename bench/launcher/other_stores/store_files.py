@@ -35,7 +35,7 @@ _MISSING_FILE = re.compile(
     r"|^(?! *batchkv: ).*no such file",
     re.IGNORECASE | re.MULTILINE,
 )
-# The contract's first rule, broken by silence or by a reply that begins with none of the marks of Redis' protocol.
+# Matches the message about a first get that got no reply, or a reply that is not in Redis' protocol.
 _OTHER_PROTOCOL = re.compile(r"must reply that a missing key has no value.*\n.*sent +\*.*\n.*\n *came +[^-+$:* ]")
 # A store may use this part of its node's memory.
 MEMORY_SHARE = 0.75

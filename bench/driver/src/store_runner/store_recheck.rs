@@ -6,9 +6,9 @@ use anyhow::ensure;
 use batchkv_targets::{MemberConnection, SingleAnswer, Target};
 use tokio::time::{sleep, timeout};
 
-/// The hottest keys of the default workload. With eight shards, they reach all in 599 of 600 placements.
+/// The hottest keys of the default workload. With eight shards, a random hash leaves a shard without one of them once in 600 times.
 const KEYS: usize = 64;
-/// No run has written this key. A full store may refuse it, although it accepts overwrites.
+/// No run has written this key, so its write shows a store that accepts only overwrites.
 const NEW_KEY: &str = "batchkv-new";
 /// The time limit for one read or write, with all its attempts. It allows for an election.
 const STEP_TIME: Duration = Duration::from_secs(10);
@@ -38,7 +38,7 @@ pub(super) async fn first_fault(target: &Target) -> anyhow::Result<Option<(Step,
     for (done, (step, key)) in reads.chain(writes).enumerate() {
         ensure!(
             began.elapsed() < ALL_STEPS_TIME,
-            "the store is very slow: it has answered only {done} commands in {ALL_STEPS_TIME:?}"
+            "the store is very slow: it has answered only {done} commands in {ALL_STEPS_TIME:?}; use a smaller --batch-size"
         );
         if let Err(fault) = repeat_until_served(target, &mut connection, &key, step).await {
             return Ok(Some((step, fault)));

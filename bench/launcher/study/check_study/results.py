@@ -95,7 +95,9 @@ def through_bridge(result: Result, outcome: Outcome, complaints: str) -> Result:
         return Result(BUG, f"{result.text}\n{complaints}\n{BRIDGE_HINT}", ends_check=not summary.get("events"))
     has_failed_operations = summary.get("has_error_replies") or summary.get("has_hang_ups")
     is_full = _says_it_is_full(" ".join(it["reason"] for it in summary.get("findings", ())))
-    if result.status == BUG or (has_failed_operations and not is_full):
+    breach = outcome.failure(CONTRACT)
+    has_failed_probes = breach is not None and not _is_refusal(breach["message"], has_members=False)
+    if result.status == BUG or has_failed_probes or (has_failed_operations and not is_full):
         return replace(result, status=NOT_TRIED, inconclusive_reason=BRIDGE_OR_STORE)
     return result
 
@@ -108,7 +110,7 @@ def _has_wrong_reply(outcome: Outcome) -> bool:
 
 
 def _has_failed_recheck(summary: Summary, result: Result) -> bool:
-    """Whether the store has failed a new bridge, and no event excuses that. A library may need all servers for its start."""
+    """Whether the store did not serve the new bridge. That proves nothing while a server is down, because a library may need all."""
     events = summary.get("events", ())
     actions = [event["action"] for event in events]
     if _missed_event(events) or _slow_restart(events) or actions.count("kill") > actions.count("restart"):

@@ -284,11 +284,11 @@ def rechecked(result: str) -> dict:
 
 
 def with_errors(reply: str) -> dict:
-    return SOUND | {"findings": [{"rule": "unknown", "reason": f'it answers "{reply}"'}], "has_error_replies": True}
+    return SOUND | {"findings": [{"rule": "unknown", "reason": f'it answers "{reply}"'}], "has_error_replies": True, "failed_share": 0.5}
 
 
-def breach(came: str) -> dict:
-    return {"kind": "contract", "role": "client", "node": "node1", "reason": "", "message": f"The store must x.\n  came   {came}"}
+def breach(came: str, rule: str = "x") -> dict:
+    return {"kind": "contract", "role": "client", "node": "node1", "reason": "", "message": f"The store must {rule}.\n  came   {came}"}
 
 
 @pytest.mark.parametrize(
@@ -296,6 +296,7 @@ def breach(came: str) -> dict:
     [
         ([], SOUND, PASSED, False),
         ([], HAS_STOPPED, NOT_TRIED, True),
+        ([], HAS_STOPPED | rechecked("unknown"), NOT_TRIED, True),
         ([], HAS_STOPPED | rechecked("reads-fail"), BUG, False),
         ([], HAS_STOPPED | rechecked("writes-fail"), BUG, False),
         ([], HAS_STOPPED | rechecked("reads-fail") | {"events": [restart(0) | {"action": "kill"}]}, NOT_TRIED, True),
@@ -308,16 +309,19 @@ def breach(came: str) -> dict:
         ([FAILED_BRIDGE], SOUND, NOT_TRIED, True),
         ([FAILED_BRIDGE], SOUND | {"findings": found("lost-writes")}, BUG, False),
         ([FAILED_SERVER, FAILED_BRIDGE], HAS_STOPPED, BUG, False),
-        ([], SOUND | {"findings": found("unknown"), "has_hang_ups": True}, NOT_TRIED, True),
+        ([], SOUND | {"findings": found("unknown"), "has_hang_ups": True, "failed_share": 0.5}, NOT_TRIED, True),
         ([], with_errors("ERR timeout"), NOT_TRIED, True),
         ([], with_errors("ERR the store is full"), NOT_TRIED, False),
         ([breach("nothing for 1.5 s")], None, NOT_TRIED, True),
+        ([breach("-ERR timeout")], None, NOT_TRIED, True),
+        ([breach("-ERR too long", "keep a value of 100000 bytes")], None, NOT_TRIED, False),
         ([breach("$0\\r\\n\\r\\n")], None, BUG, False),
     ],
 )
+@pytest.mark.parametrize("has_members", [False, True], ids=["single", "members"])
 def test_silence_behind_a_bridge_is_a_bug_only_if_a_new_bridge_meets_it_too(
-    failures: list[dict], summary: dict | None, status: str, is_inconclusive: bool
+    failures: list[dict], summary: dict | None, status: str, is_inconclusive: bool, has_members: bool
 ) -> None:
     outcome = Outcome(1, Path(), failures, summary)
-    result = results.through_bridge(results.judge(outcome, "", has_members=False), outcome, "")
+    result = results.through_bridge(results.judge(outcome, "", has_members), outcome, "")
     assert (result.status, bool(result.inconclusive_reason)) == (status, is_inconclusive)

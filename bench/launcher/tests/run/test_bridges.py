@@ -68,7 +68,7 @@ def test_a_wrong_bridge_is_refused_with_its_cure(bridge: object, words: str) -> 
 
 
 @pytest.mark.parametrize(("came", "is_advised"), [("HTTP/1.1 400", True), ("nothing for 1.5 s", True), ("$0", False), ("-ERR", False)])
-def test_only_a_reply_in_another_protocol_leads_to_the_advice_to_add_a_bridge(came: str, is_advised: bool) -> None:
+def test_silence_or_a_reply_in_another_protocol_leads_to_the_advice_to_add_a_bridge(came: str, is_advised: bool) -> None:
     breach = f"The store must reply that a missing key has no value.\n  sent   *2\n  due    $-1\n  came   {came}"
     advice = list(store_files.advice(replace(described(), bridge=()), Path(), breach))
     assert advice == [store_description.NEEDS_BRIDGE] * is_advised
