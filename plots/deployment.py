@@ -143,7 +143,7 @@ def common_limit(summaries: Sequence[Summary]) -> str:
 def client_notice(name: str, summaries: Sequence[Summary]) -> str | None:
     """A warning without a full stop, if the client or its bridge may have held this store back."""
     if common_limit(summaries) == BRIDGE_LIMIT:
-        return f"{name} was limited by its bridge: make the bridge faster, or use more clients"
+        return f"{name} was limited by its bridge: make the bridge faster, or give it more cores"
     verb = {CLIENT_LIMIT: "was", EITHER_LIMIT: "may have been"}.get(common_limit(summaries))
     return f"{name} {verb} limited by its client: give the client more cores and --threads" if verb else None
 

@@ -65,18 +65,18 @@ impl<P: StoreProtocol> SingleCommands<P> {
 type Answering<'a> = Pin<Box<dyn Future<Output = Result<SingleAnswer, Fault>> + Send + 'a>>;
 
 /// Hides the protocol's type from the driver.
-trait AnyProtocol: Send {
+trait ErasedProtocol: Send {
     fn answer<'a>(&'a mut self, operation: Operation<'a>) -> Answering<'a>;
 }
 
-impl<P: StoreProtocol> AnyProtocol for SingleCommands<P> {
+impl<P: StoreProtocol> ErasedProtocol for SingleCommands<P> {
     fn answer<'a>(&'a mut self, operation: Operation<'a>) -> Answering<'a> {
         Box::pin(self.execute(operation))
     }
 }
 
 /// A connection to one member, whatever its role is.
-pub struct MemberConnection(Box<dyn AnyProtocol>);
+pub struct MemberConnection(Box<dyn ErasedProtocol>);
 
 impl MemberConnection {
     pub(crate) fn new<P: StoreProtocol>(commands: SingleCommands<P>) -> Self {

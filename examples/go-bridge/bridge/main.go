@@ -41,7 +41,7 @@ func serve(connection net.Conn, servers []string) {
 	pipelines := newPipelines(connection)
 	for pipelines.receive() {
 		err := execute(servers, pipelines)
-		if pipelines.ended != nil {
+		if pipelines.endCause != nil {
 			break
 		}
 		if err == nil {
@@ -53,7 +53,7 @@ func serve(connection net.Conn, servers []string) {
 		pipelines.fail(err)
 		time.Sleep(retryPause)
 	}
-	if !errors.Is(pipelines.ended, io.EOF) {
-		log.Print(pipelines.ended)
+	if !errors.Is(pipelines.endCause, io.EOF) {
+		log.Print(pipelines.endCause)
 	}
 }

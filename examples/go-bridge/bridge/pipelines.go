@@ -38,7 +38,7 @@ type Pipelines struct {
 	// Whether a command that is neither GET nor SET follows the current pipeline, and awaits its error reply.
 	hasUnknownCommand bool
 	// The reason for the connection's end; nil while it is open.
-	ended error
+	endCause error
 	// The words of one command, one after the other, and the end of each in text.
 	text []byte
 	ends []int
@@ -55,20 +55,20 @@ func (p *Pipelines) Next() bool {
 		p.receive()
 	}
 	p.isHandedOver = true
-	return p.ended == nil
+	return p.endCause == nil
 }
 
 // receive waits for a pipeline with at least one operation. It returns false when the connection has ended.
 func (p *Pipelines) receive() bool {
 	p.isHandedOver = false
 	p.Operations = p.Operations[:0]
-	for p.ended == nil && len(p.Operations) == 0 {
+	for p.endCause == nil && len(p.Operations) == 0 {
 		p.endReplies()
-		if p.ended == nil {
-			p.ended = p.readPipeline()
+		if p.endCause == nil {
+			p.endCause = p.readPipeline()
 		}
 	}
-	return p.ended == nil
+	return p.endCause == nil
 }
 
 func (p *Pipelines) readPipeline() error {
@@ -126,7 +126,7 @@ func (p *Pipelines) endReplies() {
 		p.hasUnknownCommand = false
 		p.out.WriteString("-ERR unknown command\r\n")
 	}
-	p.ended = p.out.Flush()
+	p.endCause = p.out.Flush()
 }
 
 func (p *Pipelines) word(index int) []byte {

@@ -47,7 +47,7 @@ pub(crate) enum Overwrite {
 #[derive(Debug, Clone)]
 pub(crate) struct Config {
     /// `host:port` of each server, by its index; for another store the URL of each target.
-    /// The bridges' URLs differ between clients, so all clients name a bridged store by `bridge://` and its servers.
+    /// A store behind bridges is `bridge://` and its servers, because the merge needs the same name from every client.
     pub(crate) hosts: Vec<String>,
     /// Another store, which is measured instead of servers of batchkv: the whole store, or each shard.
     pub(crate) targets: Vec<Target>,
@@ -136,7 +136,7 @@ pub(crate) struct Config {
 
 /// The requirement of a workload with scans.
 pub(crate) const SCANS_NEED: &str = "the workload's scans need ordered records: use a single server with --engine lsm --data-dir DIR, \
-                                     not a cluster";
+                                     not a cluster or another store";
 
 impl Config {
     /// Checks the command line.

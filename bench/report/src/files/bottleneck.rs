@@ -20,6 +20,8 @@ const IDLE_CORES_MAX: f64 = 0.1;
 const LOCKED_CORES_MAX: f64 = 1.3;
 /// A thread that is busier does most of the work alone.
 const LOCKED_THREAD_MAX: f64 = 0.7;
+/// Bridges that use a larger part of a full machine's busy time are its bottleneck.
+const BRIDGES_SHARE_MAX: f64 = 0.5;
 const NOTHING_FULL: &str = "neither a full link nor a full CPU";
 
 /// The key `bottleneck` of `summary.json`.
@@ -60,7 +62,7 @@ pub(super) struct ResourceUse<'a> {
     /// Whether an open loop reached its rate.
     pub(super) has_offered_rate: bool,
     pub(super) shares_machines: bool,
-    /// On real nodes. Only the programs with the same node name then share a machine.
+    /// Whether the run has bridges and `--colocate` on real nodes. A bridge then shares a machine only with its own node's programs.
     pub(super) is_colocated_with_bridges: bool,
     pub(super) nodes: &'a [NodeUsage],
     pub(super) busiest_server_thread: Option<f64>,
@@ -177,13 +179,13 @@ impl ResourceUse<'_> {
         (used > CPU_FULL).then(|| self.with_bridge_share(Bottleneck::new(kind, text), node))
     }
 
-    /// Names the CPU time of the bridges on the full machine of `node`. With over half of its busy time, they are the bottleneck.
+    /// Names the CPU time of the bridges on the full machine of `node`.
     fn with_bridge_share(&self, full: Bottleneck, node: &NodeUsage) -> Bottleneck {
         let is_one_machine = self.shares_machines && !self.is_colocated_with_bridges;
         let is_on_machine = |it: &&BridgeCpu| is_one_machine || it.node == node.name;
         let bridges = self.bridges.iter().filter(is_on_machine);
         let share = bridges.map(BridgeCpu::cores).sum::<f64>() / node.usage.busy_cores();
-        if share > 0.5 {
+        if share > BRIDGES_SHARE_MAX {
             let text = format!("the bridge, which uses {} of {}", percent(share), full.text);
             Bottleneck::new(Resource::BridgeCpu, text)
         } else if share > 0.0 {
@@ -356,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_is_no_other_program_and_limits_a_machine_that_it_mostly_fills() {
+    fn bridges_are_the_bottleneck_if_they_use_over_half_of_a_full_machine() {
         for (client_cores, bridge_cores, kind, words) in [
             (
                 4.0,

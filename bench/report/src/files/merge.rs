@@ -71,21 +71,17 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     let nodes = read_nodes(dir, &clients, &summary, &mut faults)?;
     let start = latency.start_unix_time;
     for (node, ops) in &nodes {
-        summary
-            .nodes
-            .extend(node.part_within(start, summary.measured_secs, *ops));
+        let within_window = node.part_within(start, summary.measured_secs, *ops);
+        summary.nodes.extend(within_window);
     }
     let series_of_nodes = nodes.iter().map(|(node, _)| node);
     let (server_cpu, store_threads) =
         gather_cpu::read(dir, &summary, series_of_nodes, start, &mut faults);
-    let mut extension = merge_extensions(dir, &clients, &store_threads, &latencies);
+    let mut extension = merge_extensions(dir, &clients, &store_threads, &series, &latencies);
     extension.server_cpu = server_cpu;
     if summary.is_bridged() {
         let secs = summary.measured_secs;
         extension.bridge_cpu = gather_cpu::read_bridges(dir, &clients, start, secs, &mut faults);
-    }
-    if clients.iter().any(|it| it.extension.failed_share.is_some()) {
-        extension.take_failures(&series);
     }
     let histories = CheckedHistories::of(&clients, missing_clients(&clients).is_none());
     histories.store(&mut summary, &mut extension);
@@ -135,6 +131,7 @@ fn merge_extensions(
     dir: &Path,
     clients: &[Client],
     store_threads: &[BusiestThread],
+    series: &Series,
     latencies: &Latencies,
 ) -> SummaryExtension {
     let threads = clients.iter().flat_map(|it| &it.extension.busiest_threads);
@@ -145,6 +142,9 @@ fn merge_extensions(
     extension.has_store_failed = clients.iter().any(|it| it.extension.has_store_failed);
     extension.has_wrong_order = clients.iter().any(|it| it.extension.has_wrong_order);
     extension.has_partial_audit = clients.iter().any(|it| it.extension.has_partial_audit);
+    if clients.iter().any(|it| it.extension.failed_share.is_some()) {
+        extension.take_failures(series);
+    }
     for pauses in clients.iter().filter_map(|it| it.extension.pauses.as_ref()) {
         extension.pauses.get_or_insert_default().add_all(pauses);
     }
