@@ -141,7 +141,7 @@ def test_a_failed_bridge_is_no_bug_of_the_store(changes: list[Change], words: st
     ("changes", "words"),
     [
         (SERVER_EXITS + EXITS_AT_ERROR, "last words"),
-        (SERVER_HANGS, "no answer came"),
+        (SERVER_HANGS, "it serves neither the client's bridge nor a new one"),
         (SERVER_HANGS + LIBRARY_TIMES_OUT, "could not be read"),
         (SERVER_IGNORES_UPDATES, "Each operation must take effect once"),
         (SERVER_PUTS_LAST, "order"),
@@ -166,12 +166,14 @@ def test_a_hung_bridge_is_blamed_although_an_earlier_client_got_errors(real: Lau
 
 
 def test_neither_is_blamed_if_the_store_hangs_and_the_new_bridge_does_not_start(tmp_path: Path) -> None:
-    store = Path(example(tmp_path, SERVER_HANGS))
-    store.write_text(store.read_text().replace('"bin/bridge', '"test {index} = 0 && bin/bridge'))
+    second_exits = ("bridge/main.go", "\tflag.Parse()\n", '\tif index, _ := syscall.Getenv("INDEX"); index == "1" { return }\n\tflag.Parse()\n')
+    imports = ("bridge/main.go", "package main\n", 'package main\nimport "syscall"\n')
+    store = Path(example(tmp_path, [*SERVER_HANGS, second_exits, imports]))
+    store.write_text(store.read_text().replace('"bin/bridge', '"INDEX={index} bin/bridge'))
     result = try_load("races", ["--store", str(store)], 1, tmp_path / "logs", PROGRAMS, has_bridge=True)
     assert (result.status, result.inconclusive_reason) == (NOT_TRIED, BRIDGE_OR_STORE), result
     summary = read_json(tmp_path / "logs/latest/summary.json")
-    assert summary["store"]["recheck"] == "unknown" and "The bridge of" not in " ".join(summary["reasons"])
+    assert summary["store"]["recheck"] == "unknown" and summary["reasons"][0].startswith("The store or its bridge has stopped serving")
 
 
 def test_a_bridge_that_never_connects_again_is_blamed_after_a_restart(real: Launcher, tmp_path: Path) -> None:

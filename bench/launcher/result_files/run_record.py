@@ -17,6 +17,7 @@
 - `host` is null for this machine.
 - `exit_code` of a node is null until the launcher has seen its program end.
 - `node` and `role` of a failure are null if it concerns the whole run.
+- `recheck` exists only after the launcher has tried a store through a new bridge.
 - `kind` of a failure is `ssh`, `timeout`, `invalid` (a client's verdict), `launcher`, or one of those in
 common/cli/src/failure.rs. A program's failure also has the further keys of its kind.
 - `status_begin` and `status_end` name files in the same directory once these exist. The files contain the output of
@@ -40,6 +41,7 @@ from bench.launcher.common.errors import LaunchError
 from bench.launcher.faults import events
 from bench.launcher.faults.events import Outcome
 from bench.launcher.machines.nodes import Node
+from plots.summary import RECHECK
 
 FORMAT_VERSION = 1
 NAME = "run.json"
@@ -79,6 +81,8 @@ class Record:
             "nodes": [_node(node, self.exit_codes) for node in self.nodes],
             "failures": [failure_row(failure) for failure in self.failures],
         }
+        if self.store and RECHECK in self.store:
+            content[RECHECK] = self.store[RECHECK]
         write_whole(self.run_dir / NAME, json.dumps(content, indent=1) + "\n")
 
 
