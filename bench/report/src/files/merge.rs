@@ -155,8 +155,8 @@ fn merge_extensions(
 
 /// Makes the failures of servers or bridges the first findings. The clients' own failures follow from them.
 fn name_failed_programs(dir: &Path, judgement: &mut Judgement, extension: &mut SummaryExtension) {
-    // A directory that the user has put together has no such file.
     let has_given_up = extension.has_store_failed && !extension.has_wrong_order;
+    // A directory that the user has put together has no such file.
     let causes = parse(dir, bridge_failures::RUN_FILE, |record| {
         bridge_failures::causes(record, has_given_up)
     });
