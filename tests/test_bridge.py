@@ -19,6 +19,7 @@ from test_deployments import rules
 from test_own_store import BY_TIME, CHECKS, LOAD, LOCAL, SMALL, summary_of
 from user_shell import UserShell, read_json
 
+from bench.launcher.other_stores.bridge_recheck import UNREADABLE_RECORDS
 from bench.launcher.study.check_study.results import BRIDGE_OR_STORE, BUG, NOT_TRIED, PASSED
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(not shutil.which("go"), reason="go is missing: apt-get install golang-go")]
@@ -46,18 +47,21 @@ BRIDGE_EXITS = after_some_operations(BRIDGE, CALL, "os.Exit(3)", "os")
 BRIDGE_HANGS = after_some_operations(BRIDGE, CALL, "select {}")
 SERVER_EXITS = after_some_operations(SERVER, APPLY, 'log.Fatal("last words")')
 SERVER_HANGS = after_some_operations(SERVER, APPLY, "select {}")
+LOCK = "\tstore.lock.Lock()\n"
+BEFORE_LOCK = "\t*responses = make([]kv.Response, len(requests))\n"
+SERVER_HANGS_AT_PUTS = after_some_operations(SERVER, BEFORE_LOCK, "for _, it := range requests { if it.IsPut { select {} } }")
 EXITS_AT_ERROR = [(BRIDGE, CALL, f"{CALL}if err != nil {{ panic(err) }}\n")]
 WAIT = "\t\tif <-call.Done; call.Error != nil {"
 TIMED_WAIT = 'select { case <-call.Done: case <-time.After(8 * time.Second): return nil, fmt.Errorf("timeout") }\nif call.Error != nil {'
 LIBRARY_TIMES_OUT = [("kv/client.go", WAIT, TIMED_WAIT)]
 STORE = "store.records[request.Key] = request.Value"
-# The keys of the contract are longer than those of the load.
+# The contract has longer keys than the load, so only the load meets this bug.
 SERVER_IGNORES_UPDATES = [(SERVER, STORE, f"if len(request.Key) > 4 || store.records[request.Key] == nil {{ {STORE} }}")]
 SERVER_PUTS_LAST = [(SERVER, STORE, f"defer func(request kv.Request) {{ {STORE} }}(request)")]
 
 
 def example(directory: Path, changes: list[Change] | None = None) -> str:
-    """Builds the example, and returns the path of its description. A change of the empty text appends to its file."""
+    """Builds the example, and returns the path of its description. If a change has no old text, its new text is appended to the file."""
     copy = Path(shutil.copytree(EXAMPLE, directory / "example", ignore=shutil.ignore_patterns("bin")))
     for file, old, new in changes or []:
         source = (copy / file).read_text()
@@ -142,11 +146,12 @@ def test_a_failed_bridge_is_no_bug_of_the_store(changes: list[Change], words: st
     [
         (SERVER_EXITS + EXITS_AT_ERROR, "last words"),
         (SERVER_HANGS, "it serves neither the client's bridge nor a new one"),
+        (SERVER_HANGS_AT_PUTS, "it serves only the gets of a new bridge"),
         (SERVER_HANGS + LIBRARY_TIMES_OUT, "could not be read"),
         (SERVER_IGNORES_UPDATES, "Each operation must take effect once"),
         (SERVER_PUTS_LAST, "order"),
     ],
-    ids=["exits and ends the bridge", "hangs", "hangs behind a timeout", "ignores updates", "reorders a pipeline"],
+    ids=["exits and ends the bridge", "hangs", "hangs at puts", "hangs behind a timeout", "ignores updates", "reorders a pipeline"],
 )
 def test_a_bug_of_the_store_shows_through_its_bridge(changes: list[Change], words: str, tmp_path: Path) -> None:
     result = try_load("races", ["--store", example(tmp_path, changes)], 1, tmp_path / "logs", PROGRAMS, has_bridge=True)
@@ -174,6 +179,23 @@ def test_neither_is_blamed_if_the_store_hangs_and_the_new_bridge_does_not_start(
     assert (result.status, result.inconclusive_reason) == (NOT_TRIED, BRIDGE_OR_STORE), result
     summary = read_json(tmp_path / "logs/latest/summary.json")
     assert summary["store"]["recheck"] == "unknown" and summary["reasons"][0].startswith("The store or its bridge has stopped serving")
+
+
+def test_neither_is_blamed_if_the_store_hangs_at_its_first_request(tmp_path: Path) -> None:
+    store = Path(example(tmp_path, [(SERVER, LOCK, 2 * LOCK)]))
+    store.write_text(f"{store.read_text()}ready-secs = 10\n")
+    result = try_load("contract", ["--store", str(store)], 1, tmp_path / "logs", PROGRAMS, has_bridge=True)
+    assert (result.status, result.inconclusive_reason) == (NOT_TRIED, BRIDGE_OR_STORE), result
+    assert "kvsserver-node" in result.text
+
+
+def test_a_store_that_refuses_to_read_one_record_is_no_failed_bridge(real: Launcher, tmp_path: Path) -> None:
+    get = "value, found := store.records[request.Key]\n"
+    refuses = [(SERVER, get, f'{get}if found && request.Key == "77" {{ return net.ErrClosed }}\n')]
+    load = ("--records", "100", "--operations", "4000", "--workload", "A", "--chooser", "uniform", "--batch-size", "1", "--audit")
+    summary = summary_of(real, "--store", example(tmp_path, refuses), *LOCAL, *load, code=1)
+    assert summary["store"]["recheck"] == "serves" and summary["reasons"][0].startswith(UNREADABLE_RECORDS), summary["reasons"]
+    assert failed_roles(real) == {"client"}
 
 
 def test_a_bridge_that_never_connects_again_is_blamed_after_a_restart(real: Launcher, tmp_path: Path) -> None:

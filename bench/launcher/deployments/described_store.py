@@ -193,7 +193,9 @@ class DescribedStore(Deployment):
         return servers.nodes
 
     def before_stop(self, servers: Servers, has_failures: bool) -> None:
-        for node in filter(servers.supervisor.is_ready, servers.nodes) if has_failures and not self.only_listens else ():
+        if not has_failures or self.only_listens:
+            return
+        for node in filter(servers.supervisor.is_ready, servers.nodes):
             with suppress(LaunchError):  # it has just ended
                 servers.supervisor.signal(node, STORE_CHECK)
 

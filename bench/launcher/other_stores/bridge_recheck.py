@@ -21,6 +21,8 @@ KILLED = 137
 KILL_SECS = 15
 # Longer than STEP_TIME and ALL_STEPS_TIME of the runner's store_recheck.rs together.
 RECHECK_SECS = 60
+# Begins the reason of a client whose audit got only error replies for some records.
+UNREADABLE_RECORDS = "Every written record must be read back"
 # Each completes a sentence that begins with the bridge's name.
 NOT_SERVED = "was replaced, and the store does not serve the new bridge either"
 NOT_RECHECKED = "was replaced, but the new bridge could not try the store, so the cause may be in the bridge or in the store"
@@ -54,7 +56,8 @@ def recheck(supervisor: Supervisor, shell: Shell, bridge: Program, summary: Summ
     if result != SERVES:
         warn(str(of_new))
         return result, []
-    if not _has_given_up(summary):
+    # The store may refuse only some records, and the recheck reads few.
+    if not _has_given_up(summary) or summary["reasons"][0].startswith(UNREADABLE_RECORDS):
         return result, []
     of_old = NodeFailed(bridge.node, _stopped_text(summary), old_log, old_tail)
     of_old.kind = "timeout"

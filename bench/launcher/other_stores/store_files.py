@@ -28,6 +28,12 @@ PEER_PORTS_TRIED = 3
 SKIPPED = (".git", "__pycache__")
 # So do these, beside the description. Further down, such a name may be a part of the store.
 RESULTS = ("logs", "studies")
+# The runner's words for a bridge that still runs but is not ready. One that listens on a wrong address has its own cure.
+_SILENT_BRIDGE = re.compile(r"the bridge did not answer at (?!.* instead; )")
+BRIDGE_MAY_WAIT = (
+    "the cause may be in the bridge or in the store, because no server has had to answer a request before. "
+    "Look at kvsserver-node*.log, too"
+)
 # The words of Python, Node, Ruby, Perl, Java, Go, the loader and shells for a file that they do not find.
 _MISSING_FILE = re.compile(
     r"No module named|ImportError|Cannot find module|MODULE_NOT_FOUND|cannot load such file|Can't locate"
@@ -108,6 +114,8 @@ def advice(store: StoreDescription, programs: Path, failure: str) -> Iterator[st
         yield "the connections share a Go map, so it needs a lock. To get a figure anyway, run with --connections 1"
     if store.directory and not store.bridge and _OTHER_PROTOCOL.search(failure):
         yield NEEDS_BRIDGE
+    if _SILENT_BRIDGE.search(failure):
+        yield BRIDGE_MAY_WAIT
     if store.directory and _MISSING_FILE.search(failure):
         copied = f"only {', '.join(store.files)}" if store.files else "no file"
         yield (

@@ -28,8 +28,9 @@ from plots.summary import Summary
 
 # No run is started with less free space than this: its files need far less.
 FREE_MIB_MIN = 64
-# Scripts search the output for the words "throughput", "median" and "total", so this line has none of them.
+# Scripts search the output for the words "throughput", "median" and "total", so these lines have none of them.
 RATES_NOTE = "note        The rate above is a mean. Medians of each server's seconds follow, and their sum."
+BRIDGED_RATES_NOTE = "note        The rate above is a mean. Median of the seconds of all servers together:"
 
 
 def check_logs(logs: Path) -> None:
@@ -185,8 +186,10 @@ def closing_lines(summary_file: Path) -> list[str]:
     except (OSError, ValueError, KeyError, TypeError):
         return []
     lines = [f"node{index} median {median:.0f} op/s" for index, median in enumerate(medians)]
+    rates_note = RATES_NOTE
     if len(bridged_servers(summary)) > 1:  # the only median is that of all servers together
         lines = []
+        rates_note = BRIDGED_RATES_NOTE
     if abs(summary.get("ops_per_sec", sum(medians)) - sum(medians)) >= 1:
-        lines.insert(0, RATES_NOTE)
+        lines.insert(0, rates_note)
     return [*lines, "", f"total {sum(medians):.0f} op/s"]

@@ -25,8 +25,8 @@ common/cli/src/failure.rs. A program's failure also has the further keys of its 
 - The times of an event are seconds of the measured window, by a monotonic clock; null if the event did not get that
 far. events.csv and summary.json contain the same values.
 
-The launcher replaces the file atomically when the run begins and when it ends, in whatever way, so that a reader
-always sees a complete file.
+The launcher writes the file when the run begins, before the merge, and when the run ends in whatever way. It replaces
+the file atomically, so that a reader always sees a complete one.
 """
 
 from __future__ import annotations

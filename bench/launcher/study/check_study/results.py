@@ -12,6 +12,7 @@ from typing import Any
 
 from bench.launcher.common.errors import UsageError
 from bench.launcher.machines.scripts import STORE_DISK_FULL
+from bench.launcher.other_stores.store_files import BRIDGE_MAY_WAIT
 from bench.launcher.study.engine.outcome import Outcome
 from bench.launcher.supervision.supervisor import CONTRACT
 from plots import violation_text
@@ -85,19 +86,21 @@ def through_bridge(result: Result, outcome: Outcome, complaints: str) -> Result:
     summary = outcome.summary or {}
     if result.status == BUG and _has_wrong_reply(outcome):
         return replace(result, text=f"{result.text}\n{BRIDGE_HINT}")
+    if BRIDGE_MAY_WAIT in complaints:
+        return Result(NOT_TRIED, complaints, inconclusive_reason=BRIDGE_OR_STORE)
     if outcome.has_failed_bridge:
         # Each further load would wait as long for a bridge that hangs.
         hangs = any(it["role"] == "bridge" and it["kind"] == "timeout" for it in outcome.failures)
         return Result(NOT_TRIED, complaints, hangs and not summary.get("events"), "a bridge has failed: see above")
     if outcome.has_failed_server or result.status == PASSED or result.inconclusive_reason:
         return result
-    if _has_failed_recheck(summary, result):
+    if _is_blamed_by_recheck(summary, result):
         return Result(BUG, f"{result.text}\n{complaints}\n{BRIDGE_HINT}", ends_check=not summary.get("events"))
-    has_failed_operations = summary.get("has_error_replies") or summary.get("has_hang_ups")
+    has_operation_failures = summary.get("has_error_replies") or summary.get("has_hang_ups")
     is_full = _says_it_is_full(" ".join(it["reason"] for it in summary.get("findings", ())))
     breach = outcome.failure(CONTRACT)
-    has_failed_probes = breach is not None and not _is_refusal(breach["message"], has_members=False)
-    if result.status == BUG or has_failed_probes or (has_failed_operations and not is_full):
+    has_probe_failures = breach is not None and not _is_refusal(breach["message"], has_members=False)
+    if result.status == BUG or has_probe_failures or (has_operation_failures and not is_full):
         return replace(result, status=NOT_TRIED, inconclusive_reason=BRIDGE_OR_STORE)
     return result
 
@@ -109,7 +112,7 @@ def _has_wrong_reply(outcome: Outcome) -> bool:
     return bool(_wrong_answer(summary) or summary.get("has_wrong_order"))
 
 
-def _has_failed_recheck(summary: Summary, result: Result) -> bool:
+def _is_blamed_by_recheck(summary: Summary, result: Result) -> bool:
     """Whether the store did not serve the new bridge. That proves nothing while a server is down, because a library may need all."""
     events = summary.get("events", ())
     actions = [event["action"] for event in events]

@@ -62,7 +62,7 @@ pub(super) struct ResourceUse<'a> {
     /// Whether an open loop reached its rate.
     pub(super) has_offered_rate: bool,
     pub(super) shares_machines: bool,
-    /// Whether the run has bridges and `--colocate` on real nodes. A bridge then shares a machine only with its own node's programs.
+    /// If so, a bridge shares a machine only with its own node's programs.
     pub(super) is_colocated_with_bridges: bool,
     pub(super) nodes: &'a [NodeUsage],
     pub(super) busiest_server_thread: Option<f64>,
@@ -179,7 +179,7 @@ impl ResourceUse<'_> {
         (used > CPU_FULL).then(|| self.with_bridge_share(Bottleneck::new(kind, text), node))
     }
 
-    /// Names the CPU time of the bridges on the full machine of `node`.
+    /// Adds the bridges' share of the CPU time of `node`, whose machine is full. Above `BRIDGES_SHARE_MAX`, they become the bottleneck.
     fn with_bridge_share(&self, full: Bottleneck, node: &NodeUsage) -> Bottleneck {
         let is_one_machine = self.shares_machines && !self.is_colocated_with_bridges;
         let is_on_machine = |it: &&BridgeCpu| is_one_machine || it.node == node.name;

@@ -1,9 +1,14 @@
 //! The failed programs of a run with bridges, from the launcher's `run.json`. A client sees only its bridge, so it cannot name them.
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::files::extension::SummaryExtension;
 
 pub(super) const RUN_FILE: &str = "run.json";
 const STORE_FAILS: &str = "The store must answer until the end, but it serves neither the client's bridge nor a new one; \
+                           look at the servers' logs.";
+const WRITES_FAIL: &str = "The store must answer until the end, but it serves only the gets of a new bridge, and not its puts; \
                            look at the servers' logs.";
 const STORE_OR_BRIDGE_FAILS: &str = "The store or its bridge has stopped serving, and a new bridge could not tell which; \
                                      look at the logs of both.";
@@ -11,6 +16,8 @@ const STORE_OR_BRIDGE_FAILS: &str = "The store or its bridge has stopped serving
 #[derive(Deserialize)]
 struct RunRecord {
     failures: Vec<Failure>,
+    #[serde(default)]
+    events: Vec<IgnoredAny>,
     /// The result of trying the store through a new bridge, as bench/launcher/other_stores/bridge_recheck.py names it.
     recheck: Option<String>,
 }
@@ -22,39 +29,42 @@ struct Failure {
     reason: String,
 }
 
-/// The programs that have caused the run's failure.
+/// The explanation of the clients' failures.
 #[derive(Debug, Default)]
-pub(super) struct Causes {
-    /// A finding's reason for each.
+pub(super) struct Blame {
+    /// Each becomes a finding.
     pub(super) reasons: Vec<String>,
-    pub(super) are_bridges: bool,
+    pub(super) is_on_bridges: bool,
 }
 
-/// The failed servers, or else the failed bridges: the end of a server may have ended the bridges.
-/// Without either, the recheck tells why a client has given up.
-pub(super) fn causes(run_record: &str, has_client_given_up: bool) -> Result<Causes, String> {
+/// Blames the failed servers, or else the failed bridges: the end of a server may have ended the bridges.
+/// Without either, the recheck's result decides.
+pub(super) fn blame(run_record: &str, of_clients: &SummaryExtension) -> Result<Blame, String> {
     let record: RunRecord = serde_json::from_str(run_record).map_err(|error| error.to_string())?;
     for role in ["server", "bridge"] {
         let failures = record.failures.iter();
         let of_role = failures.filter(|it| it.role.as_deref() == Some(role));
         let reasons: Vec<String> = of_role.map(|it| it.in_words(role)).collect();
         if !reasons.is_empty() {
-            let are_bridges = role == "bridge";
-            return Ok(Causes {
+            let is_on_bridges = role == "bridge";
+            return Ok(Blame {
                 reasons,
-                are_bridges,
+                is_on_bridges,
             });
         }
     }
-    let recheck = record.recheck.filter(|_| has_client_given_up);
-    let reason = match recheck.as_deref() {
-        Some("reads-fail") => STORE_FAILS,
-        Some("unknown") => STORE_OR_BRIDGE_FAILS,
-        _ => return Ok(Causes::default()),
+    let has_given_up = of_clients.has_store_failed && !of_clients.has_wrong_order;
+    let reason = match record.recheck.as_deref() {
+        // An event may have left a server down on purpose.
+        Some("reads-fail") if has_given_up || record.events.is_empty() => STORE_FAILS,
+        // The client's own finding quotes error replies, which may say that the store is only full.
+        Some("writes-fail") if has_given_up && !of_clients.has_error_replies => WRITES_FAIL,
+        Some("unknown") if has_given_up => STORE_OR_BRIDGE_FAILS,
+        _ => return Ok(Blame::default()),
     };
-    Ok(Causes {
+    Ok(Blame {
         reasons: vec![reason.to_owned()],
-        are_bridges: false,
+        is_on_bridges: false,
     })
 }
 

@@ -19,7 +19,7 @@ pub(super) fn machines(
     // A client's samples cover the whole window, so they come first.
     for role in [Role::Client, Role::Server] {
         for node in summary.nodes.iter().filter(|node| node.role == role) {
-            let shared = if summary.has_bridges_on_server_machines() {
+            let shared = if summary.is_colocated_with_bridges() {
                 clients.iter().position(|it| it.node_name() == node.name)
             } else {
                 shared_machine(clients, node, is_local)

@@ -5,6 +5,7 @@
 //! the servers' samples are moved onto that clock. What is missing, cut off or does not fit makes the run
 //! INVALID, with a reason, and the rest is merged all the same. Each client has judged itself.
 
+use std::io::ErrorKind;
 use std::mem;
 use std::path::Path;
 
@@ -14,7 +15,7 @@ use crate::files::busiest_threads::BusiestThread;
 use crate::files::cluster::ClusterFigures;
 use crate::files::counted_window::{excuse_short_window, is_counted, whole_seconds};
 use crate::files::deployment::{Deployment, has_only_clients};
-use crate::files::directory::{DEPLOYMENT_FILE, SUMMARY_FILE, parse};
+use crate::files::directory::{DEPLOYMENT_FILE, ReadError, SUMMARY_FILE, parse};
 use crate::files::extension::{SummaryExtension, launcher_keys};
 use crate::files::gather::{
     Client, MergeError, ServerTotals, read_clients, read_nodes, read_servers,
@@ -155,18 +156,21 @@ fn merge_extensions(
 
 /// Makes the failures of servers or bridges the first findings. The clients' own failures follow from them.
 fn name_failed_programs(dir: &Path, judgement: &mut Judgement, extension: &mut SummaryExtension) {
-    let has_given_up = extension.has_store_failed && !extension.has_wrong_order;
-    // A directory that the user has put together has no such file.
-    let causes = parse(dir, bridge_failures::RUN_FILE, |record| {
-        bridge_failures::causes(record, has_given_up)
+    let blame = parse(dir, bridge_failures::RUN_FILE, |record| {
+        bridge_failures::blame(record, extension)
     });
-    let causes = causes.unwrap_or_default();
-    if causes.are_bridges {
+    let blame = match blame {
+        Ok(blame) => blame,
+        // A directory that the user has put together has no such file.
+        Err(ReadError::Io(_, error)) if error.kind() == ErrorKind::NotFound => return,
+        Err(error) => return judgement.find("failed", format!("{error}.")),
+    };
+    if blame.is_on_bridges {
         // The bridges explain that answers were missing, but not a wrong order.
         extension.has_store_failed = extension.has_wrong_order;
     }
     let of_clients = mem::take(&mut judgement.findings);
-    for reason in causes.reasons {
+    for reason in blame.reasons {
         judgement.find("failed", reason);
     }
     judgement.findings.extend(of_clients);

@@ -382,3 +382,26 @@ fn a_failed_bridge_is_the_cause_unless_a_server_has_failed_too() {
         );
     }
 }
+
+#[test]
+fn a_damaged_record_of_a_run_with_bridges_is_reported() {
+    let run = bridged(WAITING, &[0.1], "bridge-record");
+    assert!(!merged(&run).0.contains("run.json"));
+    fs::write(run.0.join("run.json"), "{").unwrap();
+    assert!(merged(&run).0.contains("run.json is damaged"));
+}
+
+#[test]
+fn a_store_that_fails_the_recheck_is_blamed_unless_an_event_may_have_stopped_it() {
+    let run = bridged(WAITING, &[0.1], "bridge-recheck");
+    for (events, is_blamed) in [(json!([]), true), (json!([{"action": "kill"}]), false)] {
+        let record = json!({"failures": [], "events": events, "recheck": "reads-fail"});
+        fs::write(run.0.join("run.json"), record.to_string()).unwrap();
+        let (text, _) = merged(&run);
+        assert_eq!(
+            text.contains("- The store must answer"),
+            is_blamed,
+            "{text}"
+        );
+    }
+}

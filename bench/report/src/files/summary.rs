@@ -219,8 +219,8 @@ impl Summary {
         hosts.is_some_and(|hosts| hosts.starts_with(BRIDGE_SCHEME))
     }
 
-    /// Whether the run has bridges, and is colocated on real nodes. Only the nodes' names then show which programs share a machine.
-    pub(super) fn has_bridges_on_server_machines(&self) -> bool {
+    /// Whether the run has bridges and `--colocate` on real nodes. Programs then share a machine if their nodes have the same name.
+    pub(super) fn is_colocated_with_bridges(&self) -> bool {
         let is_colocated = self.deployment.as_ref().is_some_and(|it| it.colocated);
         let mut servers = self.per_server.iter();
         let is_on_loopback = servers.any(|it| is_store_on_loopback(&it.address));
@@ -281,7 +281,7 @@ impl Summary {
         let used = ResourceUse {
             has_offered_rate: self.offered.is_some() && !has_missed_rate,
             shares_machines: reports.any(|report| report.on_client_machine == Some(true)),
-            is_colocated_with_bridges: self.has_bridges_on_server_machines(),
+            is_colocated_with_bridges: self.is_colocated_with_bridges(),
             nodes: &self.nodes,
             busiest_server_thread: self.busiest_server_thread(extension),
             busiest_worker: self.busiest_worker,

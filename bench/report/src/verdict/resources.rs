@@ -18,7 +18,7 @@ const IDLE_MIN: f64 = 0.05;
 pub(crate) const LINK_FULL: f64 = 0.9;
 /// Part of the CPU time that a container allows. The kernel slows programs down that use nearly all of it.
 const QUOTA_USED_MAX: f64 = 0.9;
-/// Begins the address of a store that the clients reach through bridges. The addresses of its servers follow, with commas.
+/// The prefix of the address of a store that the clients reach through bridges. The addresses of its servers follow, with commas.
 pub const BRIDGE_SCHEME: &str = "bridge://";
 
 pub(super) fn clients_limit(facts: &Facts) -> Checked {
