@@ -67,7 +67,7 @@ Examples:
   go build -o examples/go-store/server examples/go-store/main.go
   batchkv run --store examples/go-store/store.toml
   batchkv example go-bridge
-  env -C examples/go-bridge go build -o bin/ ./...
+  env -C examples/go-bridge CGO_ENABLED=0 go build -o bin/ ./...
   batchkv run --store examples/go-bridge/store.toml"""
 # Only after these flags can # be a value; the two scripts have the same list.
 TAKES_ANY_TEXT = re.compile(r"-(key-prefix|name|logs|studies|data-dir)$")

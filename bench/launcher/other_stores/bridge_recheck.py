@@ -58,6 +58,7 @@ def recheck(supervisor: Supervisor, shell: Shell, bridge: Program, summary: Summ
         return result, []
     # The store may refuse only some records, and the recheck reads few.
     if not _has_given_up(summary) or summary["reasons"][0].startswith(UNREADABLE_RECORDS):
+        warn("the store serves the new bridge")
         return result, []
     of_old = NodeFailed(bridge.node, _stopped_text(summary), old_log, old_tail)
     of_old.kind = "timeout"

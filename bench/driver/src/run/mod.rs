@@ -58,6 +58,8 @@ const JOIN_TIME: Duration = Duration::from_secs(60);
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// The same for another store, which may be a thousand times slower. Below the time that other clients wait at a barrier.
 const TARGET_DRAIN_TIME: Duration = Duration::from_secs(25);
+/// The longest wait for another store's answers after a signal. The launcher kills the client 15 s after its SIGTERM.
+const INTERRUPTED_DRAIN_TIME: Duration = Duration::from_secs(10);
 /// The longest time for which a client waits after its window, although answers still arrive.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
 
@@ -154,6 +156,8 @@ struct Run {
     user_records: UserRecords,
     /// The client has abandoned its requests. Later failures follow from that.
     has_aborted: bool,
+    /// The time at which an interrupted client abandons its unanswered requests.
+    abandon_at: Option<Instant>,
     /// Each worker reports a lost server, with the error of its own connection. The first report is enough.
     lost_servers: HashSet<usize>,
     /// The latest answer that a worker has reported.
@@ -186,6 +190,7 @@ impl Run {
             wrong_flag: None,
             user_records: UserRecords::default(),
             has_aborted: false,
+            abandon_at: None,
             lost_servers: HashSet::new(),
             last_answer: Instant::now(),
             progress: Progress::new(Instant::now()),
@@ -399,9 +404,14 @@ impl Run {
         )
     }
 
-    /// Abandons the unanswered requests.
+    /// Fails the run without waiting for more answers.
     fn abort(&mut self, reason: String) {
         self.outcome.failures.push(reason);
+        self.abandon_requests();
+    }
+
+    fn abandon_requests(&mut self) {
+        self.abandon_at = None;
         self.has_aborted = true;
         self.broadcast(Command::Abort);
     }
@@ -414,6 +424,7 @@ impl Run {
     /// Handles one message or signal; `false` at the deadline.
     async fn event(&mut self, deadline: Option<Instant>) -> bool {
         let late = sleep_until(deadline.unwrap_or_else(never).into());
+        let abandon = sleep_until(self.abandon_at.unwrap_or_else(never).into());
         tokio::select! {
             parting = self.barrier.gone() => match parting {
                 PeerDeparture::ByHand => self.end_by_hand().await,
@@ -430,6 +441,7 @@ impl Run {
                 None => self.done = self.workers.len(),
             },
             () = self.signals.next(), if !self.outcome.interrupted => self.end_by_hand().await,
+            () = abandon => self.abandon_requests(),
             () = late => return false,
         }
         true
@@ -438,6 +450,9 @@ impl Run {
     /// Ends the run early and tells the other clients that this is not a failure.
     async fn end_by_hand(&mut self) {
         self.outcome.interrupted = true;
+        if self.config.has_targets() {
+            self.abandon_at = Some(Instant::now() + INTERRUPTED_DRAIN_TIME);
+        }
         mem::take(&mut self.barrier).end_by_hand().await;
     }
 
