@@ -146,7 +146,7 @@ def test_a_failed_bridge_is_no_bug_of_the_store(changes: list[Change], words: st
     [
         (SERVER_EXITS + EXITS_AT_ERROR, "last words"),
         (SERVER_HANGS, "it serves neither the client's bridge nor a new one"),
-        (SERVER_HANGS_AT_PUTS, "it serves only the gets of a new bridge"),
+        (SERVER_HANGS_AT_PUTS, "serves only the gets of a new bridge"),
         (SERVER_HANGS + LIBRARY_TIMES_OUT, "could not be read"),
         (SERVER_IGNORES_UPDATES, "Each operation must take effect once"),
         (SERVER_PUTS_LAST, "order"),

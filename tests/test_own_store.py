@@ -191,6 +191,17 @@ def test_a_killed_launcher_leaves_no_server(real: Launcher, tmp_path: Path) -> N
     assert not Path(directory).parent.exists()
 
 
+@pytest.mark.parametrize("until", ["measuring", "ops/s"], ids=["at the window's start", "within the window"])
+def test_an_interrupted_run_has_results_although_its_servers_hang(until: str, real: Launcher, tmp_path: Path) -> None:
+    store = described(tmp_path, f"echo $$ >>{tmp_path}/pids; exec {SERVER}")
+    with real.running("2", "1", "--store", store, *LOCAL, *NO_TIME_LIMIT, until=until) as launcher:
+        for pid in (tmp_path / "pids").read_text().split():
+            os.kill(int(pid), signal.SIGSTOP)
+        launcher.send_signal(signal.SIGINT)
+        said = launcher.communicate(timeout=RUN_SECS_MAX)
+    assert "ended-by-hand" in rules(json.loads((real.latest / "summary.json").read_text())), said
+
+
 def test_no_directory_of_the_user_is_taken_for_scratch(tmp_path: Path) -> None:
     flags = f"--target redis://127.0.0.1:{local_ports(1)[0]} --ready-secs 1 --resources-file {tmp_path}/a.csv"
     for directory in (tmp_path, tmp_path / "batchkv-store-0.1.3"):

@@ -56,7 +56,7 @@ def recheck(supervisor: Supervisor, shell: Shell, bridge: Program, summary: Summ
     if result != SERVES:
         warn(str(of_new))
         return result, []
-    # The store may refuse only some records, and the recheck reads few.
+    # Unreadable records do not prove a fault of the bridge: the store may refuse keys that the recheck has not read.
     if not _has_given_up(summary) or summary["reasons"][0].startswith(UNREADABLE_RECORDS):
         warn("the store serves the new bridge")
         return result, []

@@ -28,10 +28,10 @@ PEER_PORTS_TRIED = 3
 SKIPPED = (".git", "__pycache__")
 # So do these, beside the description. Further down, such a name may be a part of the store.
 RESULTS = ("logs", "studies")
-# The runner's words for a bridge that still runs but is not ready. One that listens on a wrong address has its own cure.
+# The runner's words for a bridge that still runs but is not ready. A bridge on a wrong address gets other advice.
 _SILENT_BRIDGE = re.compile(r"the bridge did not answer at (?!.* instead; )")
 BRIDGE_MAY_WAIT = (
-    "the cause may be in the bridge or in the store, because no server has had to answer a request before. "
+    "the cause may be in the bridge or in the store, because this was the store's first request. "
     "Look at kvsserver-node*.log, too"
 )
 # The words of Python, Node, Ruby, Perl, Java, Go, the loader and shells for a file that they do not find.

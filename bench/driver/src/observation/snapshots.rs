@@ -131,6 +131,18 @@ impl Snapshots {
         });
     }
 
+    /// As [`Self::look`]. If `limit` ends first, this look and all later ones have only the client's threads.
+    pub(crate) async fn look_until(&mut self, limit: impl Future<Output = ()>, in_window: bool) {
+        tokio::select! {
+            () = self.look(in_window) => return,
+            () = limit => {}
+        }
+        for server in &mut self.servers {
+            server.lines = None;
+        }
+        self.look(in_window).await;
+    }
+
     /// Probes until the next look. Only client 0 probes the servers, so their work does not grow with the clients.
     pub(crate) fn start_probes(&mut self, config: &Config) {
         let secs = config.measured_secs;

@@ -69,7 +69,7 @@ impl Run {
                 None
             }
             Err(Some(BarrierError::ByHand(_))) => {
-                self.outcome.interrupted = true;
+                self.mark_interrupted();
                 None
             }
             Err(Some(error)) => {

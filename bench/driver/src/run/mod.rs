@@ -5,6 +5,7 @@ mod closing;
 mod connecting;
 pub(crate) mod contract;
 pub(crate) mod end_signals;
+mod interruption;
 pub(crate) mod interval_aggregator;
 pub(crate) mod load_trial;
 mod meeting;
@@ -17,7 +18,6 @@ mod run_outcome;
 mod server_shares;
 
 use std::collections::HashSet;
-use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -58,8 +58,6 @@ const JOIN_TIME: Duration = Duration::from_secs(60);
 const DRAIN_TIME: Duration = Duration::from_secs(5);
 /// The same for another store, which may be a thousand times slower. Below the time that other clients wait at a barrier.
 const TARGET_DRAIN_TIME: Duration = Duration::from_secs(25);
-/// The longest wait for another store's answers after a signal. The launcher kills the client 15 s after its SIGTERM.
-const INTERRUPTED_DRAIN_TIME: Duration = Duration::from_secs(10);
 /// The longest time for which a client waits after its window, although answers still arrive.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(600);
 
@@ -256,7 +254,7 @@ impl Run {
         }
         self.await_recovery().await;
         self.stop_member_readers().await;
-        self.outcome.snapshots.look(false).await;
+        self.look(false).await;
         self.read_back().await;
         self.meet(BarrierPoint::READ_BACK).await;
         if self.config.watch_list.is_some() {
@@ -277,10 +275,10 @@ impl Run {
         self.wait_until(start).await;
         // The launcher measures the time of a run's events from this line.
         say(format_args!("measuring for {secs} s"));
-        self.outcome.snapshots.look(true).await;
+        self.look(true).await;
         self.outcome.snapshots.start_probes(&self.config);
         self.wait_until(end).await;
-        self.outcome.snapshots.look(true).await;
+        self.look(true).await;
         self.progress.begin(Activity::Draining, Instant::now());
         self.window_done(end).await;
         self.meet(BarrierPoint::STOPPED).await;
@@ -294,7 +292,7 @@ impl Run {
             "measuring for {}",
             counted(operations as usize, "operation")
         ));
-        self.outcome.snapshots.look(true).await;
+        self.look(true).await;
         self.outcome.snapshots.start_probes(&self.config);
         self.window_done(start + longest).await;
         if !self.is_ending() {
@@ -307,7 +305,7 @@ impl Run {
                 Some(length.as_nanos().div_ceil(1000).max(1) as f64 / 1e6);
             self.command(Command::EndCount);
         }
-        self.outcome.snapshots.look(true).await;
+        self.look(true).await;
         self.meet(BarrierPoint::COUNTED).await;
     }
 
@@ -441,19 +439,10 @@ impl Run {
                 None => self.done = self.workers.len(),
             },
             () = self.signals.next(), if !self.outcome.interrupted => self.end_by_hand().await,
-            () = abandon => self.abandon_requests(),
+            () = abandon => self.abandon_after_interruption(),
             () = late => return false,
         }
         true
-    }
-
-    /// Ends the run early and tells the other clients that this is not a failure.
-    async fn end_by_hand(&mut self) {
-        self.outcome.interrupted = true;
-        if self.config.has_targets() {
-            self.abandon_at = Some(Instant::now() + INTERRUPTED_DRAIN_TIME);
-        }
-        mem::take(&mut self.barrier).end_by_hand().await;
     }
 
     fn exposition(&self) -> MutexGuard<'_, Exposition> {

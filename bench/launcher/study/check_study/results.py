@@ -151,8 +151,9 @@ def _of_failed_client(summary: Summary, failure: str, may_fill: bool) -> Result:
     if not summary.get("has_store_failed"):
         return Result(NOT_TRIED, failure)
     # After a fault the client waits until the store acknowledges a write. A full store never does, though it has recovered.
-    if _says_it_is_full(failure):
-        return Result(NOT_TRIED, failure)
+    for finding in summary["findings"]:
+        if finding["rule"] == "failed" and _says_it_is_full(finding["reason"]):
+            return Result(NOT_TRIED, finding["reason"])
     has_said_so_earlier = _says_it_is_full(_reason(summary, "refused", "unknown") or "")
     if has_refusals(summary) and (has_said_so_earlier or may_fill or not events):
         return Result(NOT_TRIED, _failed_operations(summary) or failure)

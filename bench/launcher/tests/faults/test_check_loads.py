@@ -287,6 +287,10 @@ def with_errors(reply: str) -> dict:
     return SOUND | {"findings": [{"rule": "unknown", "reason": f'it answers "{reply}"'}], "has_error_replies": True, "failed_share": 0.5}
 
 
+def with_second_failure(reason: str) -> dict:
+    return HAS_STOPPED | {"findings": [*found("failed"), {"rule": "failed", "reason": reason}], "events": [restart(1)]}
+
+
 def breach(came: str, rule: str = "x") -> dict:
     return {"kind": "contract", "role": "client", "node": "node1", "reason": "", "message": f"The store must {rule}.\n  came   {came}"}
 
@@ -301,6 +305,8 @@ def breach(came: str, rule: str = "x") -> dict:
         ([], HAS_STOPPED | rechecked("writes-fail"), BUG, False),
         ([], HAS_STOPPED | rechecked("reads-fail") | {"events": [restart(0) | {"action": "kill"}]}, NOT_TRIED, True),
         ([], HAS_STOPPED | rechecked("reads-fail") | {"events": [restart(30)]}, NOT_TRIED, False),
+        ([], with_second_failure('it answers "OOM"') | rechecked("writes-fail"), NOT_TRIED, False),
+        ([], with_second_failure("no answer came") | rechecked("writes-fail"), BUG, False),
         ([], HAS_STOPPED | {"has_wrong_order": True}, BUG, False),
         ([], SOUND | rechecked("reads-fail"), PASSED, False),
         ([], with_errors("ERR timeout") | rechecked("reads-fail"), BUG, False),

@@ -78,7 +78,7 @@ def test_silence_or_a_reply_in_another_protocol_leads_to_the_advice_to_add_a_bri
     ("cause", "is_advised"),
     [("it does not answer as it must.", True), ("it listens on no port; make it", True), ("it listens on [::1]:9 instead; make it", False)],
 )
-def test_a_bridge_that_is_not_ready_may_wait_for_the_store_unless_its_address_is_wrong(cause: str, is_advised: bool) -> None:
+def test_the_advice_for_a_silent_bridge_names_the_store_unless_the_address_is_wrong(cause: str, is_advised: bool) -> None:
     failure = f"batchkv: the bridge did not answer at redis://127.0.0.1:72 within 30 s (ready-secs): {cause}"
     assert list(store_files.advice(described(), Path(), failure)) == [store_files.BRIDGE_MAY_WAIT] * is_advised
 

@@ -8,8 +8,8 @@ use crate::files::extension::SummaryExtension;
 pub(super) const RUN_FILE: &str = "run.json";
 const STORE_FAILS: &str = "The store must answer until the end, but it serves neither the client's bridge nor a new one; \
                            look at the servers' logs.";
-const WRITES_FAIL: &str = "The store must answer until the end, but it serves only the gets of a new bridge, and not its puts; \
-                           look at the servers' logs.";
+const WRITES_FAIL: &str =
+    "The store serves only the gets of a new bridge, and not its puts; look at the servers' logs.";
 const STORE_OR_BRIDGE_FAILS: &str = "The store or its bridge has stopped serving, and a new bridge could not tell which; \
                                      look at the logs of both.";
 
@@ -57,7 +57,7 @@ pub(super) fn blame(run_record: &str, of_clients: &SummaryExtension) -> Result<B
     let reason = match record.recheck.as_deref() {
         // An event may have left a server down on purpose.
         Some("reads-fail") if has_given_up || record.events.is_empty() => STORE_FAILS,
-        // The client's own finding quotes error replies, which may say that the store is only full.
+        // If the client got error replies, its own finding quotes them, and so names the cause better.
         Some("writes-fail") if has_given_up && !of_clients.has_error_replies => WRITES_FAIL,
         Some("unknown") if has_given_up => STORE_OR_BRIDGE_FAILS,
         _ => return Ok(Blame::default()),

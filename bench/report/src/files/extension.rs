@@ -38,7 +38,7 @@ pub struct SummaryExtension {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_error_replies: bool,
     /// Whether the store has caused the finding `failed` by ceasing to serve. A refused load, a slow store and the client do not count.
-    /// With bridges, it stays set unless a bridge is shown to be the cause.
+    /// With bridges, the merge clears this flag only if it blames a bridge.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_store_failed: bool,
     /// Whether another store has executed a pipeline in a wrong order. That sets `has_store_failed`, too.
