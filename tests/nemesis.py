@@ -45,6 +45,7 @@ from contextlib import contextmanager
 from dataclasses import astuple, dataclass, fields
 from pathlib import Path
 
+import false_clocks
 from nemesis_redis import judge_history, redis_clients
 from register_history import Operation
 
@@ -69,7 +70,6 @@ TARGETS = ("leader", "follower", "directory", "random")
 UNDECIDED = ("unknown", "refused")
 # These rules assume that the servers have no other client than the benchmark.
 INAPPLICABLE = ("served-otherwise", "files-do-not-fit")
-FAKETIME = "/usr/lib/*/faketime/libfaketime.so.1"
 # A server's system clock follows a file of its own in this directory; its monotonic clock is unchanged.
 ON_FALSE_TIME = """#!/bin/sh
 echo +0 >{directory}/clock-$$
@@ -163,7 +163,7 @@ def false_time(programs: Path, seed: int) -> Iterator[Path]:
     """The programs, with servers whose system clocks jump, one at a time; without libfaketime, the programs are
     unchanged.
     """
-    library = next(Path("/").glob(FAKETIME.lstrip("/")), None)
+    library = false_clocks.find_library("libfaketime.so.1")
     if library is None:
         yield programs
         return
@@ -190,6 +190,8 @@ def false_time(programs: Path, seed: int) -> Iterator[Path]:
         finally:
             over.set()
             stepping.join()
+            for clock in directory.glob("clock-*"):
+                false_clocks.remove_leftovers(int(clock.name.removeprefix("clock-")))
 
 
 def check_redis(latest: Path, seed: int, has_ended: Callable[[], bool]) -> Verdict:

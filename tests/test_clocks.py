@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
 import time
 from contextlib import closing
 from pathlib import Path
 
+import false_clocks
 import pytest
 from logged_servers import Servers, wait_until
 from redis import Redis
@@ -16,6 +15,7 @@ from test_redis_clients import Peer, needs_redis, redis
 pytestmark = pytest.mark.full
 
 KINDS = pytest.mark.parametrize("flags", [[], ["--cluster", "--bootstrap", "--replicas=1"]], ids=["alone", "member"])
+FAKETIME = false_clocks.find_library("libfaketimeMT.so.1")
 HOUR_MILLIS = 3_600_000
 ROUNDING_MILLIS = 3
 # Each is sent after a silence, for a record that was stored for an hour.
@@ -70,15 +70,16 @@ def test_a_librarys_lock_is_renewed_on_an_idle_cluster(servers: Servers) -> None
     assert all(client.pexpiretime("lock") >= renewed + HOUR_MILLIS - ROUNDING_MILLIS for client in clients)
 
 
-@pytest.mark.skipif(not shutil.which("faketime"), reason="faketime is not installed: apt-get install faketime")
+@pytest.mark.skipif(FAKETIME is None, reason="faketime is not installed: apt-get install faketime")
 @KINDS
 @pytest.mark.parametrize("error", ["-2h", "+2h"])
 def test_a_corrected_clock_counts_for_all_commands(servers: Servers, tmp_path: Path, flags: list[str], error: str) -> None:
-    library = subprocess.check_output(["faketime", "-m", "now", "printenv", "LD_PRELOAD"], text=True).strip()
     offset = tmp_path / "offset"
     offset.write_text(error)
     fake = {"FAKETIME_TIMESTAMP_FILE": str(offset), "FAKETIME_NO_CACHE": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
-    with closing(servers.start(*flags, LD_PRELOAD=library, **fake).connect()) as peer:
+    server = servers.start(*flags, LD_PRELOAD=str(FAKETIME), **fake)
+    servers.callback(false_clocks.remove_leftovers, server.process.pid)
+    with closing(server.connect()) as peer:
 
         def is_right() -> bool:
             return abs(int(peer.ask("TIME").split()[2]) * 1000 - now_millis()) < HOUR_MILLIS
