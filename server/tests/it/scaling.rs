@@ -2,11 +2,11 @@
 
 use crate::common::Server;
 use crate::common::cluster::{
-    KEYS, bootstrap, check_all, is_whole, join, lock_for_load, operate, order, patient, put_all,
+    KEYS, bootstrap, check_all, digests, is_whole, join, lock_for_load, order, patient, put_all,
     until, write_until,
 };
 use crate::common::running::runtime;
-use batchkv_protocol::operator::{Digest, OperatorAnswer, OperatorRequest, ServerState};
+use batchkv_protocol::operator::{OperatorRequest, ServerState};
 use tokio::task::spawn_blocking;
 
 /// Drains the first server of a cluster under load. The cluster has one server more than it has replicas.
@@ -46,25 +46,6 @@ fn a_server_of_a_replicated_cluster_is_drained_and_ends_well() {
     drain_the_first(3);
 }
 
-/// The digest of each server's replica of `partition` at one entry. `None` if the partition moved meanwhile.
-fn digests(servers: &[&Server], partition: u32) -> Option<Vec<Digest>> {
-    let leader = servers.iter().find_map(|server| {
-        match operate(server.address, OperatorRequest::Mark { partition }) {
-            OperatorAnswer::Marked { entry } => Some(entry),
-            _ => None,
-        }
-    });
-    let entry = leader?;
-    let digest = |server: &&Server| {
-        let request = OperatorRequest::DigestAt { partition, entry };
-        match operate(server.address, request) {
-            OperatorAnswer::Digest(digest) => Some(digest),
-            _ => None,
-        }
-    };
-    servers.iter().map(digest).collect()
-}
-
 #[test]
 #[ignore = "full tier"]
 fn replicas_are_compared_at_one_entry_while_clients_write() {
@@ -77,7 +58,7 @@ fn replicas_are_compared_at_one_entry_while_clients_write() {
         let client = patient(first.address).await;
         put_all(&client, "first").await;
         let compared = spawn_blocking(move || {
-            let servers = [&first, &others[0], &others[1]];
+            let servers = [first.address, others[0].address, others[1].address];
             let mut records = 0;
             for partition in 0..whole.partitions.len() as u32 {
                 let found = std::iter::repeat_with(|| digests(&servers, partition));

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use crate::common::Server;
 use crate::common::cluster::{
     bootstrap, check_all, connect, is_whole, join, kill, operate, order, put_all, until,
+    until_replicated,
 };
 use crate::common::running::runtime;
 use batchkv_protocol::ClusterStatus;
@@ -59,7 +60,7 @@ fn a_partition_is_recovered_from_one_survivor() {
         is_whole(status) && status.servers.iter().all(|server| server.holds > 0)
     });
     runtime().block_on(async { put_all(&connect(any).await, "one").await });
-    until(any, "all replicas", is_whole);
+    until_replicated(any);
     let led = refusal(any, reset(0, 5));
     assert!(led.contains("nothing is lost"), "{led}");
 
@@ -153,7 +154,7 @@ fn the_last_of_three_servers_recovers_directory_and_partitions() {
     let any = third.address;
     until(any, "a whole cluster", is_whole);
     runtime().block_on(async { put_all(&connect(any).await, "one").await });
-    until(any, "all replicas", is_whole);
+    until_replicated(any);
     kill(first);
     kill(second);
     until(any, "a directory without a majority", |status| {

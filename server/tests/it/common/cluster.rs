@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use batchkv_client::{
     Batch, Client, OperationError, Options, Outcome, Refusal, Update, UpdateOutcome,
 };
-use batchkv_protocol::operator::{ClusterStatus, OperatorAnswer, OperatorRequest};
+use batchkv_protocol::operator::{ClusterStatus, Digest, OperatorAnswer, OperatorRequest};
 use batchkv_protocol::{Control, Hello, Role, SendBuffer};
 
-use super::{Peer, Server, TIMEOUT};
+use super::{Peer, Server, TIMEOUT, wait_until};
 
 pub const KEYS: u32 = 300;
 
@@ -83,6 +83,42 @@ pub fn is_whole(status: &ClusterStatus) -> bool {
             && group.members.iter().all(|member| member.behind == Some(0))
     };
     status.missing == 0 && status.partitions.iter().all(led)
+}
+
+/// The digest of each server's replica of `partition` at one entry. `None` if the partition moved meanwhile.
+pub fn digests(servers: &[SocketAddr], partition: u32) -> Option<Vec<Digest>> {
+    let leader = servers.iter().find_map(|server| {
+        match operate(*server, OperatorRequest::Mark { partition }) {
+            OperatorAnswer::Marked { entry } => Some(entry),
+            _ => None,
+        }
+    });
+    let entry = leader?;
+    let digest = |server: &SocketAddr| {
+        let request = OperatorRequest::DigestAt { partition, entry };
+        match operate(*server, request) {
+            OperatorAnswer::Digest(digest) => Some(digest),
+            _ => None,
+        }
+    };
+    servers.iter().map(digest).collect()
+}
+
+/// Waits until each replica has applied all acknowledged writes. [`is_whole`] does not show that: a write needs only a majority,
+/// and the status may rest on heartbeats from before the write.
+pub fn until_replicated(any: SocketAddr) {
+    for partition in 0..status(any).partitions.len() as u32 {
+        wait_until("a replica never reaches its leader's marker", || {
+            let status = status(any);
+            let group = &status.partitions[partition as usize].group;
+            let is_member = |id: u64| group.members.iter().any(|member| member.id == id);
+            let members = status.servers.iter().filter(|server| is_member(server.id));
+            let addresses: Vec<SocketAddr> = members
+                .map(|server| server.address.parse().unwrap())
+                .collect();
+            digests(&addresses, partition).is_some()
+        });
+    }
 }
 
 /// Options of a client that soon asks again for a partition's leader, and waits for each server as long as it takes.
