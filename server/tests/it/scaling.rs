@@ -2,8 +2,8 @@
 
 use crate::common::Server;
 use crate::common::cluster::{
-    KEYS, bootstrap, check_all, digests, is_whole, join, lock_for_load, order, patient, put_all,
-    until, write_until,
+    KEYS, bootstrap, check_all, digests, id_of, is_whole, join, lock_for_load, order, patient,
+    put_all, until, write_until,
 };
 use crate::common::running::runtime;
 use batchkv_protocol::operator::{OperatorRequest, ServerState};
@@ -94,8 +94,8 @@ fn drain_on_exit_drains_before_the_end() {
 
     let third = join(first.address, &drains);
     until(first.address, "a server that is up", |status| {
-        let state = |id| status.servers.iter().find(|it| it.id == id);
-        state(3).is_some_and(|it| it.state == ServerState::Up)
+        let mut servers = status.servers.iter();
+        servers.any(|it| it.address == third.address.to_string() && it.state == ServerState::Up)
     });
     order(first.address, OperatorRequest::SetReplicas { replicas: 2 });
     let (code, _, complaints) = third.stop();
@@ -114,12 +114,13 @@ fn replicas_are_added_and_removed_and_a_drain_is_cancelled() {
         status.replicas == 2 && is_whole(status)
     });
     order(first.address, OperatorRequest::SetReplicas { replicas: 1 });
-    until(first.address, "one replica of each again", |status| {
+    let whole = until(first.address, "one replica of each again", |status| {
         status.replicas == 1 && is_whole(status)
     });
     order(first.address, OperatorRequest::PauseMoves);
-    order(first.address, OperatorRequest::Drain { server: 2 });
-    order(first.address, OperatorRequest::Undrain { server: 2 });
+    let server = id_of(&whole, second.address);
+    order(first.address, OperatorRequest::Drain { server });
+    order(first.address, OperatorRequest::Undrain { server });
     until(second.address, "a server that stays", |status| {
         status.moves_paused && status.servers[1].state == ServerState::Up
     });

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use crate::common::Server;
 use crate::common::cluster::{
-    bootstrap, check_all, connect, is_whole, join, kill, operate, order, put_all, until,
+    bootstrap, check_all, connect, id_of, is_whole, join, kill, operate, order, put_all, until,
     until_replicated,
 };
 use crate::common::running::runtime;
@@ -61,7 +61,8 @@ fn a_partition_is_recovered_from_one_survivor() {
     });
     runtime().block_on(async { put_all(&connect(any).await, "one").await });
     until_replicated(any);
-    let led = refusal(any, reset(0, 5));
+    let last = id_of(&whole, any);
+    let led = refusal(any, reset(0, last));
     assert!(led.contains("nothing is lost"), "{led}");
 
     // The last server stays alive, so that the test can query it.
@@ -69,16 +70,16 @@ fn a_partition_is_recovered_from_one_survivor() {
     let dead: BTreeSet<u64> = members
         .iter()
         .map(|it| it.id)
-        .filter(|id| *id != 5)
+        .filter(|id| *id != last)
         .take(2)
         .collect();
-    for id in dead.iter().rev() {
-        kill(servers.remove(*id as usize - 1));
+    for server in servers.extract_if(.., |server| dead.contains(&id_of(&whole, server.address))) {
+        kill(server);
     }
     let status = until_lost(any, &dead);
     let unwanted = OperatorRequest::ResetPartition {
         partition: lost(&status)[0],
-        from: 5,
+        from: last,
         accept_data_loss: false,
     };
     // A server is shown as silent before it is considered lost.
@@ -124,12 +125,14 @@ fn a_partition_without_survivors_is_recovered_empty() {
         put_all(&client, "one").await;
         client
     });
+    let dead = id_of(&whole, second.address);
     kill(second);
-    let status = until_lost(first.address, &BTreeSet::from([2]));
+    let status = until_lost(first.address, &BTreeSet::from([dead]));
     let lost = lost(&status);
     assert_eq!(lost.len(), whole.servers[1].holds as usize);
+    let from = id_of(&whole, third.address);
     for partition in lost {
-        order(first.address, reset(partition, 3));
+        order(first.address, reset(partition, from));
     }
     until(third.address, "a whole cluster of two", is_whole);
     runtime.block_on(async {
@@ -152,7 +155,8 @@ fn the_last_of_three_servers_recovers_directory_and_partitions() {
     let first = bootstrap("3");
     let (second, third) = (join(first.address, &[]), join(first.address, &[]));
     let any = third.address;
-    until(any, "a whole cluster", is_whole);
+    let whole = until(any, "a whole cluster", is_whole);
+    let last = id_of(&whole, any);
     runtime().block_on(async { put_all(&connect(any).await, "one").await });
     until_replicated(any);
     kill(first);
@@ -163,10 +167,10 @@ fn the_last_of_three_servers_recovers_directory_and_partitions() {
     let accept_data_loss = true;
     order(any, OperatorRequest::RecoverDirectory { accept_data_loss });
     let status = until(any, "a directory that is led", |status| {
-        status.directory.leader == Some(3)
+        status.directory.leader == Some(last)
     });
     for partition in 0..status.partitions.len() as u32 {
-        order(any, reset(partition, 3));
+        order(any, reset(partition, last));
     }
     let others = [join(any, &[]), join(any, &[])];
     until(any, "a whole cluster again", is_whole);

@@ -75,6 +75,13 @@ pub fn until(
     }
 }
 
+/// A server's id. The order of the joins does not tell it: after a slow join the cluster drops the server, and gives it a new id.
+pub fn id_of(status: &ClusterStatus, address: SocketAddr) -> u64 {
+    let mut servers = status.servers.iter();
+    let server = servers.rfind(|server| server.address == address.to_string());
+    server.unwrap().id
+}
+
 pub fn is_whole(status: &ClusterStatus) -> bool {
     let led = |partition: &batchkv_protocol::operator::PartitionStatus| {
         let group = &partition.group;
