@@ -6,7 +6,9 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::cluster::{check_all, connect, is_whole, kill, put_all, until};
+use batchkv_protocol::operator::MemberRole;
+
+use crate::common::cluster::{check_all, connect, id_of, is_whole, kill, put_all, until};
 use crate::common::running::runtime;
 use crate::common::{Server, directory, exclusive_address};
 
@@ -74,6 +76,44 @@ fn a_restarted_cluster_has_all_acknowledged_writes() {
         let (status, _, complaints) = server.stop();
         assert!(status.success(), "{status}: {complaints}");
     }
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_moved_server_rejoins_through_a_follower_after_the_directory_leader_has_moved() {
+    let root = directory("cluster-moves");
+    let joining =
+        |name: &str, seed: &Server| start(&root.join(name), &["--join", &seed.address.to_string()]);
+    let wait_for_address = |asked: &Server, moved: &Server| {
+        until(asked.address, "the new address", |status| {
+            let mut servers = status.servers.iter();
+            let is_recorded = servers.any(|it| it.address == moved.address.to_string());
+            is_recorded && status.directory.leader.is_some()
+        })
+    };
+    let first = start(&root.join("first"), &["--bootstrap"]);
+    let second = joining("second", &first);
+    let third = joining("third", &first);
+    until(first.address, "a directory with three voters", |status| {
+        let members = status.directory.members.iter();
+        let voters = members.filter(|member| member.role == MemberRole::Voter);
+        is_whole(status) && voters.count() == 3
+    });
+
+    // The third server misses both moves, so it knows only dead addresses.
+    kill(third);
+    kill(first);
+    let first = joining("first", &second);
+    wait_for_address(&second, &first);
+    kill(second);
+    let second = joining("second", &first);
+    let status = wait_for_address(&first, &second);
+    let first_leads = status.directory.leader == Some(id_of(&status, first.address));
+    let follower = if first_leads { &second } else { &first };
+
+    let third = joining("third", follower);
+    wait_for_address(&third, &third);
+    until(third.address, "a whole cluster", is_whole);
 }
 
 #[test]
