@@ -199,7 +199,9 @@ def test_an_interrupted_run_has_results_although_its_servers_hang(until: str, re
             os.kill(int(pid), signal.SIGSTOP)
         launcher.send_signal(signal.SIGINT)
         said = launcher.communicate(timeout=RUN_SECS_MAX)
-    assert "ended-by-hand" in rules(json.loads((real.latest / "summary.json").read_text())), said
+    summary = real.latest / "summary.json"
+    assert summary.exists(), said
+    assert "ended-by-hand" in rules(json.loads(summary.read_text())), said
 
 
 def test_no_directory_of_the_user_is_taken_for_scratch(tmp_path: Path) -> None:

@@ -38,7 +38,7 @@ BOOT_ID = "/proc/sys/kernel/random/boot_id"
 AT_END = "at-end "
 # How long SIGSTOP may take: a thread stops only after its current fsync.
 SUSPEND_SECS = 10
-# How long a program may take to end after SIGTERM, before SIGKILL; its drain limit is shorter.
+# How long a program may take to end after SIGTERM, before SIGKILL. The waits in bench/driver/src/run/interruption.rs must be shorter.
 KILL_AFTER_SECS = 15
 # A port that is silent for this long counts as free. WSL2's mirrored network and some firewalls never refuse a connection.
 PROBE_SECS = 1

@@ -32,7 +32,7 @@ pub(crate) mod survey;
 pub(crate) mod task;
 mod task_set;
 #[cfg(test)]
-mod test_server;
+pub(crate) mod test_server;
 mod update_state;
 mod wave_queue;
 pub(crate) mod worker;

@@ -1,4 +1,4 @@
-//! Servers for the tests of workers.
+//! Servers for unit tests.
 
 use std::future::pending;
 use std::net::TcpListener;
@@ -10,7 +10,7 @@ use batchkv_server::config::{Config, EngineKind};
 use tokio::runtime;
 
 /// Server `index` of `servers`, on threads of its own, for as long as the process lives.
-pub(super) fn start(index: u32, servers: u32) -> String {
+pub(crate) fn start(index: u32, servers: u32) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let config = Config {

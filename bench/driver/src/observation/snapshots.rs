@@ -94,11 +94,29 @@ impl Snapshots {
     }
 
     /// Looks at all threads and servers, and reconnects where a connection was lost.
-    pub(crate) async fn look(&mut self, in_window: bool) {
+    /// When `limit` ends, the servers that have not answered yet are left out of this sample and of all later ones.
+    pub(crate) async fn look_until(&mut self, limit: impl Future<Output = ()>, in_window: bool) {
         self.probes.stop();
-        let secs = unix_secs(Instant::now());
-        let threads = ThreadTimes::now();
-        let mut servers = Vec::with_capacity(self.servers.len());
+        let mut sample = StatusSample {
+            in_window,
+            secs: unix_secs(Instant::now()),
+            threads: ThreadTimes::now(),
+            container_cpu_secs: Container::here().cpu_secs(),
+            servers: Vec::new(),
+        };
+        tokio::select! {
+            () = self.ask_servers(&mut sample.servers) => {}
+            () = limit => {}
+        }
+        for server in &mut self.servers[sample.servers.len()..] {
+            server.lines = None;
+            sample.servers.push(None);
+        }
+        self.looks.push(sample);
+    }
+
+    /// Appends each server's status to `statuses` as it arrives, so a cancelled call keeps the earlier ones.
+    async fn ask_servers(&mut self, statuses: &mut Vec<Option<ServerStatus>>) {
         for ObservedServer {
             host,
             target,
@@ -120,27 +138,8 @@ impl Snapshots {
                     }
                 }
             }
-            servers.push(said);
+            statuses.push(said);
         }
-        self.looks.push(StatusSample {
-            in_window,
-            secs,
-            threads,
-            container_cpu_secs: Container::here().cpu_secs(),
-            servers,
-        });
-    }
-
-    /// As [`Self::look`]. If `limit` ends first, this look and all later ones have only the client's threads.
-    pub(crate) async fn look_until(&mut self, limit: impl Future<Output = ()>, in_window: bool) {
-        tokio::select! {
-            () = self.look(in_window) => return,
-            () = limit => {}
-        }
-        for server in &mut self.servers {
-            server.lines = None;
-        }
-        self.look(in_window).await;
     }
 
     /// Probes until the next look. Only client 0 probes the servers, so their work does not grow with the clients.
@@ -313,5 +312,67 @@ impl Snapshots {
         servers
             .map(|said| Some(&said.as_ref()?.told.full))
             .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::copy_bidirectional;
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::task::JoinSet;
+
+    use super::*;
+    use crate::load::test_server;
+
+    async fn observed(host: &str) -> ObservedServer {
+        let lines = status::open(host, None, [0; 16], &Credentials::default()).await;
+        assert!(lines.is_some());
+        ObservedServer {
+            host: host.to_owned(),
+            target: None,
+            is_own: true,
+            lines,
+            may_be_new_process: false,
+        }
+    }
+
+    /// A server whose connections are lost, so the next sample connects to `listener`.
+    async fn disconnected(listener: &TcpListener, server: &str) -> ObservedServer {
+        let host = listener.local_addr().unwrap().to_string();
+        let mut relays = JoinSet::new();
+        let accepting = async {
+            loop {
+                let (mut near, _) = listener.accept().await.unwrap();
+                let mut far = TcpStream::connect(server).await.unwrap();
+                relays.spawn(async move { copy_bidirectional(&mut near, &mut far).await });
+            }
+        };
+        let observed = tokio::select! {
+            observed = observed(&host) => observed,
+            () = accepting => unreachable!(),
+        };
+        relays.shutdown().await;
+        observed
+    }
+
+    #[tokio::test]
+    async fn a_sample_that_is_cut_short_keeps_the_statuses_that_have_arrived() {
+        let healthy = test_server::start(0, 1);
+        let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut snapshots = Snapshots {
+            servers: vec![
+                observed(&healthy).await,
+                disconnected(&silent, &healthy).await,
+            ],
+            ..Snapshots::default()
+        };
+        let limit = async {
+            silent.accept().await.unwrap();
+        };
+        snapshots.look_until(limit, true).await;
+        let has_status = snapshots.looks[0].servers.iter().map(Option::is_some);
+        assert_eq!(Vec::from_iter(has_status), [true, false]);
+        let is_asked_again = snapshots.servers.iter().map(|it| it.lines.is_some());
+        assert_eq!(Vec::from_iter(is_asked_again), [true, false]);
     }
 }

@@ -1,5 +1,6 @@
 //! The first stage of a run: workers start and connect, and the load is fitted to the servers that they find.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -81,7 +82,7 @@ impl Run {
         snapshots
             .connect(&self.config, &self.outcome.roster, id)
             .await;
-        snapshots.look(false).await;
+        snapshots.look_until(pending(), false).await;
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! Ends a run after Ctrl-C or SIGTERM. The launcher kills the client 15 s after its SIGTERM, so a hung store must not delay the results.
+//! Ends a run after Ctrl-C or SIGTERM. The launcher kills the client 15 s after its SIGTERM, so the waits for another store are limited.
 
 use std::future::pending;
 use std::mem;
@@ -11,7 +11,7 @@ use crate::terminal::say;
 
 /// The longest wait for another store's answers after the signal.
 const INTERRUPTED_DRAIN_TIME: Duration = Duration::from_secs(8);
-/// The same for the status of all its servers.
+/// The longest wait for the status of that store's servers, all together, after the signal.
 const INTERRUPTED_LOOK_TIME: Duration = Duration::from_secs(1);
 
 impl Run {
@@ -36,7 +36,7 @@ impl Run {
         self.abandon_requests();
     }
 
-    /// Looks at the threads and servers. A signal before or during the look limits the wait for another store's status.
+    /// Samples the client's threads and the servers' status. An earlier or a new signal limits the wait for another store's status.
     pub(super) async fn look(&mut self, in_window: bool) {
         let was_interrupted = self.outcome.interrupted;
         let mut has_new_signal = false;

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use batchkv_targets::{MemberConnection, SingleAnswer, Target};
 use tokio::time::{sleep, timeout};
 
-/// Together these keys cover all of eight shards, except once in 600 times. The first keys are also the hottest of the default workload.
+/// With eight shards, the chance that these keys miss a shard is 1 in 600. The first keys are also the hottest of the default workload.
 const KEYS: usize = 64;
 /// No run has written this key, so its write shows a store that accepts only overwrites.
 const NEW_KEY: &str = "batchkv-new";
