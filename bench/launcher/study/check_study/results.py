@@ -150,6 +150,8 @@ def _of_failed_client(summary: Summary, failure: str, may_fill: bool) -> Result:
         return Result(NOT_TRIED, slow)
     if not summary.get("has_store_failed"):
         return Result(NOT_TRIED, failure)
+    if summary.get("has_wrong_order"):
+        return Result(BUG, failure, ends_check=not events)
     # After a fault the client waits until the store acknowledges a write. A full store never does, though it has recovered.
     for finding in summary["findings"]:
         if finding["rule"] == "failed" and _says_it_is_full(finding["reason"]):

@@ -308,6 +308,7 @@ def breach(came: str, rule: str = "x") -> dict:
         ([], with_second_failure('it answers "OOM"') | rechecked("writes-fail"), NOT_TRIED, False),
         ([], with_second_failure("no answer came") | rechecked("writes-fail"), BUG, False),
         ([], HAS_STOPPED | {"has_wrong_order": True}, BUG, False),
+        ([], with_second_failure('it answers "OOM"') | {"has_wrong_order": True}, BUG, False),
         ([], SOUND | rechecked("reads-fail"), PASSED, False),
         ([], with_errors("ERR timeout") | rechecked("reads-fail"), BUG, False),
         ([], with_errors("ERR no") | rechecked("writes-fail"), NOT_TRIED, True),
