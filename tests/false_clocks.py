@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
+LIBRARY_DIRECTORIES = ("lib/*", "lib", "lib64", "local/lib")
+
 
 def find_library(name: str) -> Path | None:
-    """Tests preload the library themselves. The program `faketime` fails if a killed process with the same id has left its files."""
-    return next(Path("/usr/lib").glob(f"*/faketime/{name}"), None)
+    """The library's path, for LD_PRELOAD. The wrapper `faketime` would fail if a killed process had left files under its process id."""
+    paths = (path for directory in LIBRARY_DIRECTORIES for path in Path("/usr").glob(f"{directory}/faketime/{name}"))
+    return next(paths, None)
 
 
 def remove_leftovers(pid: int) -> None:
-    """The library removes its shared memory only if the process ends in order."""
+    """The library cannot remove its shared memory if the process is killed."""
     for name in (f"faketime_shm_{pid}", f"sem.faketime_sem_{pid}"):
         Path("/dev/shm", name).unlink(missing_ok=True)

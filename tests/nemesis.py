@@ -191,7 +191,10 @@ def false_time(programs: Path, seed: int) -> Iterator[Path]:
             over.set()
             stepping.join()
             for clock in directory.glob("clock-*"):
-                false_clocks.remove_leftovers(int(clock.name.removeprefix("clock-")))
+                pid = clock.name.removeprefix("clock-")
+                # Another process may have got the id of a server that has ended.
+                if not Path("/proc", pid).exists():
+                    false_clocks.remove_leftovers(int(pid))
 
 
 def check_redis(latest: Path, seed: int, has_ended: Callable[[], bool]) -> Verdict:
