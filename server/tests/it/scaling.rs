@@ -122,7 +122,8 @@ fn replicas_are_added_and_removed_and_a_drain_is_cancelled() {
     order(first.address, OperatorRequest::Drain { server });
     order(first.address, OperatorRequest::Undrain { server });
     until(second.address, "a server that stays", |status| {
-        status.moves_paused && status.servers[1].state == ServerState::Up
+        let mut servers = status.servers.iter();
+        status.moves_paused && servers.any(|it| it.id == server && it.state == ServerState::Up)
     });
     let (status, _, said) = second.stop();
     assert!(status.success(), "{said}");

@@ -78,7 +78,7 @@ def test_a_total_that_differs_from_the_mean_is_explained(tmp_path: Path) -> None
     assert results.closing_lines(path) == [results.RATES_NOTE, "node0 median 100 op/s", "", "total 100 op/s"]
 
 
-def test_no_median_of_a_single_server_is_printed_behind_bridges(tmp_path: Path) -> None:
+def test_a_run_with_bridges_prints_no_per_server_medians(tmp_path: Path) -> None:
     path = tmp_path / "summary.json"
     path.write_text('{"ops_per_sec": 94, "per_server": [{"median_ops_per_sec": 100}], "flags": {"hosts": "bridge://a:1,b:1"}}')
     assert results.closing_lines(path) == [results.BRIDGED_RATES_NOTE, "", "total 100 op/s"]

@@ -92,15 +92,14 @@ pub fn is_whole(status: &ClusterStatus) -> bool {
     status.missing == 0 && status.partitions.iter().all(led)
 }
 
-/// The digest of each server's replica of `partition` at one entry. `None` if the partition moved meanwhile.
+/// The digest of each server's replica of `partition` at one entry. `None` if the partition moved meanwhile, or a replica lags.
 pub fn digests(servers: &[SocketAddr], partition: u32) -> Option<Vec<Digest>> {
-    let leader = servers.iter().find_map(|server| {
+    let entry = servers.iter().find_map(|server| {
         match operate(*server, OperatorRequest::Mark { partition }) {
             OperatorAnswer::Marked { entry } => Some(entry),
             _ => None,
         }
-    });
-    let entry = leader?;
+    })?;
     let digest = |server: &SocketAddr| {
         let request = OperatorRequest::DigestAt { partition, entry };
         match operate(*server, request) {
@@ -113,10 +112,10 @@ pub fn digests(servers: &[SocketAddr], partition: u32) -> Option<Vec<Digest>> {
 
 /// Waits until each replica has applied all acknowledged writes. [`is_whole`] does not show that: a write needs only a majority,
 /// and the status may rest on heartbeats from before the write.
-pub fn until_replicated(any: SocketAddr) {
-    for partition in 0..status(any).partitions.len() as u32 {
+pub fn until_replicated(seed: SocketAddr) {
+    for partition in 0..status(seed).partitions.len() as u32 {
         wait_until("a replica never reaches its leader's marker", || {
-            let status = status(any);
+            let status = status(seed);
             let group = &status.partitions[partition as usize].group;
             let is_member = |id: u64| group.members.iter().any(|member| member.id == id);
             let members = status.servers.iter().filter(|server| is_member(server.id));
