@@ -8,7 +8,7 @@ LIBRARY_DIRECTORIES = ("lib/*", "lib", "lib64", "local/lib")
 
 
 def find_library(name: str) -> Path | None:
-    """The library's path, for LD_PRELOAD. The wrapper `faketime` would fail if a killed process had left files under its process id."""
+    """The library's path, for LD_PRELOAD. Tests avoid the program `faketime`, which fails on the files of killed processes."""
     paths = (path for directory in LIBRARY_DIRECTORIES for path in Path("/usr").glob(f"{directory}/faketime/{name}"))
     return next(paths, None)
 

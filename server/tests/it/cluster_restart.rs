@@ -80,7 +80,7 @@ fn a_restarted_cluster_has_all_acknowledged_writes() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_moved_server_rejoins_through_a_follower_after_the_directory_leader_has_moved() {
+fn a_moved_server_rejoins_through_a_follower_if_the_directory_leader_has_a_new_address_too() {
     let root = directory("cluster-moves");
     let joining =
         |name: &str, seed: &Server| start(&root.join(name), &["--join", &seed.address.to_string()]);

@@ -336,7 +336,7 @@ mod tests {
         }
     }
 
-    /// A server whose connections are lost, so the next sample connects to `listener`.
+    /// Connects to `server` through a relay at `listener`, and cuts the relay. The next sample must then connect to `listener` again.
     async fn disconnected(listener: &TcpListener, server: &str) -> ObservedServer {
         let host = listener.local_addr().unwrap().to_string();
         let mut relays = JoinSet::new();
@@ -366,10 +366,12 @@ mod tests {
             ],
             ..Snapshots::default()
         };
+        let mut reconnection = None;
         let limit = async {
-            silent.accept().await.unwrap();
+            reconnection = Some(silent.accept().await.unwrap());
         };
         snapshots.look_until(limit, true).await;
+        assert!(reconnection.is_some());
         let has_status = snapshots.looks[0].servers.iter().map(Option::is_some);
         assert_eq!(Vec::from_iter(has_status), [true, false]);
         let is_asked_again = snapshots.servers.iter().map(|it| it.lines.is_some());

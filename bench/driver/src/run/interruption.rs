@@ -36,7 +36,7 @@ impl Run {
         self.abandon_requests();
     }
 
-    /// Samples the client's threads and the servers' status. An earlier or a new signal limits the wait for another store's status.
+    /// Samples the client's threads and the servers' status. A signal before or during this call limits the wait for another store.
     pub(super) async fn look(&mut self, in_window: bool) {
         let was_interrupted = self.outcome.interrupted;
         let mut has_new_signal = false;

@@ -10,8 +10,8 @@
 //! 2. A member that was replaced is told so, and joins as a new server. The same applies to a member that was declared
 //!    gone but is still in groups. The condition is that no server can replace it, and that each group has a majority
 //!    without it.
-//! 3. A follower of the directory forwards new addresses to the leader. A member that was down while the leader moved has
-//!    no other way to reach it.
+//! 3. A follower of the directory forwards new addresses to the leader. A member that was down while the leader moved
+//!    does not know the leader's address.
 
 use super::cluster_view::{ClusterView, KnownLeader};
 use super::join::requests;
@@ -172,7 +172,7 @@ async fn record<E: Exportable, P: ProposalContext>(
     }
 }
 
-/// Sends a server's new addresses to the directory's leader, if a third server leads it.
+/// Sends a moved server's addresses to the directory's leader, unless this server or the moved one leads.
 fn forward_to_leader<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     server: u64,
@@ -184,16 +184,21 @@ fn forward_to_leader<E: Exportable, P: ProposalContext>(
         .is_some_and(|it| !it.is_at(request));
     let leader = shared.directory_group().status().leader;
     let other_leader = leader.filter(|id| *id != shared.id && *id != server);
-    if has_moved && let Some(leader) = other_leader.and_then(|id| directory.server(id)) {
-        let names = BTreeSet::from([leader.arrival.address.clone()]);
-        let request = request.clone();
-        let access = shared.access.clone();
-        let mut survey = Survey::new((directory.cluster().unwrap_or_default(), server));
-        // The server does not wait for the leader's answer: it reports its addresses again until the directory has them.
-        tokio::spawn(async move {
-            requests::survey(&names, &request, &access, &mut survey, |_| false).await;
-        });
+    let Some(leader) = other_leader.and_then(|id| directory.server(id)) else {
+        return;
+    };
+    let now = shared.started.elapsed();
+    if !has_moved || !shared.forward_limit.lock().admit(server, now) {
+        return;
     }
+    let names = BTreeSet::from([leader.arrival.address.clone()]);
+    let request = request.clone();
+    let access = shared.access.clone();
+    let mut survey = Survey::new((directory.cluster().unwrap_or_default(), server));
+    // The leader's answer is not needed: the moved server reports its addresses again until the directory has them.
+    tokio::spawn(async move {
+        requests::survey(&names, &request, &access, &mut survey, |_| false).await;
+    });
 }
 
 impl ServerRecord {

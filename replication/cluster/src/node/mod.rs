@@ -42,6 +42,7 @@ mod drain;
 mod election_rate;
 mod event_loop;
 pub mod events;
+mod forward_limit;
 mod group_start;
 pub mod identity;
 mod join;

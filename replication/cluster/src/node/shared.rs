@@ -4,6 +4,7 @@ use super::backup_snapshots::Snapshots;
 use super::cluster_view::ClusterView;
 use super::disk_room::DiskRoom;
 use super::election_rate::ElectionRate;
+use super::forward_limit::ForwardLimit;
 use super::identity::Identity;
 use super::local_groups::LocalGroups;
 use super::peer_liveness::PeerLiveness;
@@ -99,6 +100,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) transferred: Mutex<BTreeMap<u32, u64>>,
     /// Servers of other clusters, by the addresses where this one looked for its own.
     pub(super) other_clusters: Mutex<BTreeMap<String, u128>>,
+    pub(super) forward_limit: Mutex<ForwardLimit>,
     /// Triggers an immediate reconciliation.
     pub(super) wake: Notify,
     /// Whether the server can usefully answer any client.

@@ -95,6 +95,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         snapshots: Snapshots::new(settings.move_bytes_per_second),
         transferred: Mutex::default(),
         other_clusters: Mutex::default(),
+        forward_limit: Mutex::default(),
         wake: Notify::new(),
         is_serving: watch::Sender::new(false),
         has_had_replica: AtomicBool::new(has_returned),
