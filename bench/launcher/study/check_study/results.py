@@ -150,12 +150,13 @@ def _of_failed_client(summary: Summary, failure: str, may_fill: bool) -> Result:
         return Result(NOT_TRIED, slow)
     if not summary.get("has_store_failed"):
         return Result(NOT_TRIED, failure)
+    failures = [it["reason"] for it in summary["findings"] if it["rule"] == "failed"]
     if summary.get("has_wrong_order"):
-        return Result(BUG, failure, ends_check=not events)
+        # The reordered pipeline need not be the first failure.
+        return Result(BUG, "\n".join(dict.fromkeys(failures)), ends_check=not events)
     # After a fault the client waits until the store acknowledges a write. A full store never does, though it has recovered.
-    for finding in summary["findings"]:
-        if finding["rule"] == "failed" and _says_it_is_full(finding["reason"]):
-            return Result(NOT_TRIED, finding["reason"])
+    if full := next(filter(_says_it_is_full, failures), None):
+        return Result(NOT_TRIED, full)
     has_said_so_earlier = _says_it_is_full(_reason(summary, "refused", "unknown") or "")
     if has_refusals(summary) and (has_said_so_earlier or may_fill or not events):
         return Result(NOT_TRIED, _failed_operations(summary) or failure)

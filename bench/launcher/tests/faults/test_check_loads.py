@@ -332,3 +332,10 @@ def test_silence_behind_a_bridge_is_a_bug_only_if_a_new_bridge_meets_it_too(
     outcome = Outcome(1, Path(), failures, summary)
     result = results.through_bridge(results.judge(outcome, "", has_members), outcome, "")
     assert (result.status, bool(result.inconclusive_reason)) == (status, is_inconclusive)
+
+
+def test_a_reordered_pipeline_is_shown_even_if_another_failure_comes_first() -> None:
+    summary = with_second_failure("the pipeline was reordered") | {"has_wrong_order": True}
+    result = results.judge(Outcome(1, Path(), [], summary), "", has_members=False)
+    assert result.status == BUG
+    assert "the pipeline was reordered" in result.text
