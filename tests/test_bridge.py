@@ -198,7 +198,7 @@ def test_a_store_that_refuses_to_read_one_record_is_no_failed_bridge(real: Launc
     assert failed_roles(real) == {"client"}
 
 
-def test_a_bridge_that_exits_at_a_kill_is_named_in_the_verdict(real: Launcher, tmp_path: Path) -> None:
+def test_a_bridge_that_exits_when_a_server_is_killed_is_named_in_the_verdict(real: Launcher, tmp_path: Path) -> None:
     events = ("--event", "0.5s kill 0 and 0.7s restart", "--secs", "2", "--warmup-secs", "0")
     summary = summary_of(real, "--store", example(tmp_path, EXITS_AT_ERROR), *LOCAL, *events, code=1)
     assert summary["reasons"][0].startswith("The bridge of node1 failed"), summary["reasons"]

@@ -129,7 +129,8 @@ fn a_partition_without_survivors_is_recovered_empty() {
     kill(second);
     let status = until_lost(first.address, &BTreeSet::from([dead]));
     let lost = lost(&status);
-    assert_eq!(lost.len(), whole.servers[1].holds as usize);
+    let dead_server = whole.servers.iter().find(|it| it.id == dead).unwrap();
+    assert_eq!(lost.len(), dead_server.holds as usize);
     let from = id_of(&whole, third.address);
     for partition in lost {
         order(first.address, reset(partition, from));

@@ -165,6 +165,7 @@ impl TaskSet {
         if failed[0].is(StepKind::Load) {
             return self.worker.load_failed(&why);
         }
+        // The launcher's bridge_recheck.py looks for the first words.
         let text = format!("Every written record must be read back, but {why}.");
         self.worker.send(Message::Unreadable(text));
     }

@@ -11,7 +11,7 @@ use crate::terminal::say;
 
 /// The longest wait for another store's answers after the signal.
 const INTERRUPTED_DRAIN_TIME: Duration = Duration::from_secs(8);
-/// The longest wait for the status of that store's servers, all together, after the signal.
+/// The longest wait for the statuses of all servers of another store, after the signal.
 const INTERRUPTED_LOOK_TIME: Duration = Duration::from_secs(1);
 
 impl Run {

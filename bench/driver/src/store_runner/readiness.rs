@@ -54,6 +54,7 @@ pub(super) async fn wait(
             silence_time = (2 * silence_time).min(left).max(SILENCE_TIME_MIN);
         }
         if began.elapsed().as_secs() >= limit_secs.into() {
+            // The launcher's store_files.py looks for the first words.
             bail!(
                 "the {noun} did not answer at {address} within {limit_secs} s (ready-secs): {}",
                 cause(address, &fault, &last_breach.borrow())?

@@ -32,7 +32,7 @@ struct Failure {
 /// The explanation of the clients' failures.
 #[derive(Debug, Default)]
 pub(super) struct Blame {
-    /// Each becomes a finding.
+    /// Each reason becomes a finding.
     pub(super) reasons: Vec<String>,
     pub(super) is_on_bridges: bool,
 }
@@ -72,5 +72,23 @@ impl Failure {
     fn in_words(&self, role: &str) -> String {
         let node = self.node.as_deref().unwrap_or_default();
         format!("The {role} of {node} {}; look at its log.", self.reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_puts_of_the_recheck_are_a_finding_unless_the_client_quotes_error_replies() {
+        let record = r#"{"failures": [], "recheck": "writes-fail"}"#;
+        for (has_error_replies, expected) in [(false, &[WRITES_FAIL][..]), (true, &[])] {
+            let of_clients = SummaryExtension {
+                has_store_failed: true,
+                has_error_replies,
+                ..SummaryExtension::default()
+            };
+            assert_eq!(blame(record, &of_clients).unwrap().reasons, expected);
+        }
     }
 }

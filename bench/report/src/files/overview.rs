@@ -102,7 +102,9 @@ pub(super) fn failures(extension: &SummaryExtension, lines: &mut Lines) {
 
 fn failures_in_words(share: f64) -> String {
     if share == 0.0 {
-        return "no operation within the measured window, but some before or after it; an unanswered one fails when the client gives up".into();
+        return "no operation within the measured window, but some before or after it. \
+                An unanswered operation fails when the client gives up"
+            .into();
     }
     // Rounded up, so that a failure never shows as 0 %.
     let percent = (1e4 * share).ceil() / 100.0;

@@ -158,9 +158,8 @@ async fn record<E: Exportable, P: ProposalContext>(
     server: u64,
     now: &JoinRequest,
 ) {
-    let (group, directory) = (shared.directory_group(), shared.directory());
-    let has_moved = directory.server(server).is_some_and(|it| !it.is_at(now));
-    if has_moved && group.status().role == Role::Leader {
+    let group = shared.directory_group();
+    if has_moved(shared, server, now) && group.status().role == Role::Leader {
         let command = Command::SetAddresses {
             server,
             address: now.address.clone(),
@@ -179,16 +178,13 @@ fn forward_to_leader<E: Exportable, P: ProposalContext>(
     request: &JoinRequest,
 ) {
     let directory = shared.directory();
-    let has_moved = directory
-        .server(server)
-        .is_some_and(|it| !it.is_at(request));
     let leader = shared.directory_group().status().leader;
     let other_leader = leader.filter(|id| *id != shared.id && *id != server);
     let Some(leader) = other_leader.and_then(|id| directory.server(id)) else {
         return;
     };
     let now = shared.started.elapsed();
-    if !has_moved || !shared.forward_limit.lock().admit(server, now) {
+    if !has_moved(shared, server, request) || !shared.forward_limit.lock().admit(server, now) {
         return;
     }
     let names = BTreeSet::from([leader.arrival.address.clone()]);
@@ -199,6 +195,16 @@ fn forward_to_leader<E: Exportable, P: ProposalContext>(
     tokio::spawn(async move {
         requests::survey(&names, &request, &access, &mut survey, |_| false).await;
     });
+}
+
+fn has_moved<E: Exportable, P: ProposalContext>(
+    shared: &NodeShared<E, P>,
+    server: u64,
+    request: &JoinRequest,
+) -> bool {
+    let directory = shared.directory();
+    let known = directory.server(server);
+    known.is_some_and(|it| !it.is_at(request))
 }
 
 impl ServerRecord {

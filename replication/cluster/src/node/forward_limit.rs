@@ -1,11 +1,12 @@
 //! Limits how often a member forwards another server's new addresses to the directory's leader.
 //!
-//! The leader's former address may now belong to a follower, even to this one. That follower forwards the request again.
+//! Forwards can loop: the leader's former address may now belong to a follower, which forwards the request again.
+//! The limit ends a fast loop. A slower loop ends when the follower learns the leader's address, or the leader changes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The shortest time between two forwards for one server. A server reports its addresses at most half as often.
+/// The shortest time between two forwards for one server. A refused forward is made up for by the server's next report.
 const FORWARD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The times of the recent forwards, by the id of the server that has moved.
@@ -29,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_that_returns_at_once_is_not_forwarded_again_but_later_reports_are() {
+    fn a_server_gets_one_forward_in_each_interval() {
         let mut limit = ForwardLimit::default();
         assert!(limit.admit(3, Duration::ZERO));
         assert!(!limit.admit(3, FORWARD_INTERVAL / 2));

@@ -14,7 +14,7 @@
 //! | job | modules |
 //! |---|---|
 //! | become a member | `start`, `settings`, `restore`, `join`, `own_name` |
-//! | find and add other servers | `discovery`, `admission` |
+//! | find and add other servers | `discovery`, `forward_limit`, `admission` |
 //! | decide, without I/O | `cluster_view`, [`reconcile`], `directory_voters`, `readiness`, `unsafe_recovery` |
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
 //! | admit puts and snapshots | `room`, `disk_room`, `catch_up` |
