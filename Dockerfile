@@ -3,7 +3,7 @@
 # With BuildKit or podman and no registry, IMAGE can have these files in /files:  docker build --build-arg FILES=IMAGE .
 ARG FILES=build
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --release --locked --bin batchkv-server --bin batchkv-client --bin batchkv-admin \

@@ -26,7 +26,7 @@ Options:
   --all-seeds                 --full, with 200 seeds in the group models
   --install-system-packages   --full, after installing what its tests need. With apt-get, as root or
                               by sudo: sshd, ssh, ss, iptables, chromium, redis, memcached, etcd,
-                              go, npm, tcsh, sudo, pgrep, faketime, systemd, containerd, QEMU, gcc
+                              go, tcsh, sudo, pgrep, faketime, systemd, containerd, QEMU, gcc
                               for ARM; and, with their services masked, Prometheus, redis_exporter,
                               HAProxy and nutcracker. With micromamba, into .cache/: podman,
                               Kubernetes, geni-lib, actionlint, and Rust for ARM and macOS.

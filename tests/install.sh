@@ -24,7 +24,7 @@ install_system_packages() {
     # Its systemctl masks the services.
     install_packages systemd-analyze:systemd
     install_packages sshd:openssh-server ssh:openssh-client ss:iproute2 iptables:iptables tcsh:tcsh sudo:sudo pgrep:procps \
-        chromium:chromium chromedriver:chromium-driver npm:npm strip:binutils faketime:faketime mkfs.ext4:e2fsprogs \
+        chromium:chromium chromedriver:chromium-driver strip:binutils faketime:faketime mkfs.ext4:e2fsprogs \
         redis-server:redis-server redis-benchmark:redis-tools memcached:memcached etcd:etcd-server go:golang-go \
         haproxy:haproxy:masked nutcracker:nutcracker:masked prometheus:prometheus:masked \
         prometheus-redis-exporter:prometheus-redis-exporter:masked prometheus-node-exporter:prometheus-node-exporter:masked
@@ -44,12 +44,13 @@ install_containers() {
         podman=5 netavark aardvark-dns conmon runc docker-compose
 }
 
-# A Rust of its own, so that the user's toolchain gets no further targets.
+# A Rust of its own, so that the user's toolchain gets no further targets. It may be older than rust-version: see CONTRIBUTING.md.
 install_cross_compilers() {
+    local version=1.96.0
     install_packages aarch64-linux-gnu-gcc:crossbuild-essential-arm64 qemu-aarch64-static:qemu-user-static
-    [ -x .cache/cross/bin/cargo ] && return
+    [ -x .cache/cross/bin/cargo ] && [[ $(.cache/cross/bin/cargo --version) = "cargo $version "* ]] && return
     micromamba create --yes --quiet --prefix "$PWD/.cache/cross" --channel conda-forge \
-        rust=1.94.0 rust-std-aarch64-unknown-linux-gnu rust-std-aarch64-apple-darwin
+        "rust=$version" rust-std-aarch64-unknown-linux-gnu rust-std-aarch64-apple-darwin
 }
 
 # The library of CloudLab's profiles, which runs only on Python 2.7. A profile needs few of its dependencies.
@@ -74,7 +75,8 @@ install_semver_checks() {
 
 # Clients of --resp-listen for Node.js.
 install_node_clients() {
-    if [ -d .cache/node/node_modules/connect-redis ] || ! command -v npm >/dev/null; then return; fi
-    npm install --prefix .cache/node --cache .cache/npm --silent --ignore-scripts --no-audit --no-fund ioredis@6.2.0 \
-        redis@6.4.0 express@5.3.0 express-session@1.19.0 connect-redis@9.0.0
+    if ! command -v npm >/dev/null; then return; fi
+    mkdir -p .cache/node
+    cp tests/node_clients/package.json .cache/node/
+    npm install --prefix .cache/node --cache .cache/npm --engine-strict --loglevel error --ignore-scripts --no-audit --no-fund
 }

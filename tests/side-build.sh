@@ -13,7 +13,7 @@ printf '#!/usr/bin/env bash\nexec %q "$1" --cap-lints allow "${@:2}"\n' "$checko
 chmod +x "$RUSTC_WORKSPACE_WRAPPER.$$"
 mv "$RUSTC_WORKSPACE_WRAPPER.$$" "$RUSTC_WORKSPACE_WRAPPER"
 
-# The programs in target/debug stay as they are. Cargo 1.90 lacks this setting, and compiles the dependencies again.
+# The programs in target/debug stay as they are.
 export CARGO_BUILD_BUILD_DIR=${CARGO_BUILD_BUILD_DIR:-${CARGO_TARGET_DIR:-$checkout/target}}
 export CARGO_TARGET_DIR=$2 CARGO_INCREMENTAL=0
 if [ "${RUSTC_MALLOC_CONF:-}" ]; then export MALLOC_CONF=$RUSTC_MALLOC_CONF; fi

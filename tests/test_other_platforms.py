@@ -43,7 +43,7 @@ def cargo(target: str, line: str, code: int = 0) -> str:
         "RUSTFLAGS": "-D warnings -C lto=off",
         "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER": LINKER,
     }
-    return output_of("cargo", *line.split(), "--locked", f"--target={target}", env=environment, code=code)
+    return output_of("cargo", *line.split(), "--locked", "--ignore-rust-version", f"--target={target}", env=environment, code=code)
 
 
 def emulated(program: Path | str, page_bytes: int) -> list[str]:

@@ -27,7 +27,7 @@ USERS_IN_CRATES = ("examples", "tests", "benches")
 PROGRAMS = ("bench/driver/src", "bench/layers/src", "server/admin/src", "server/src/program")
 
 pytestmark = [pytest.mark.full, pytest.mark.interfaces]
-needs_semver_checks = pytest.mark.skipif(not SEMVER_CHECKS.exists(), reason="./test.sh --full installs cargo-semver-checks, with Rust 1.93 or newer")
+needs_semver_checks = pytest.mark.skipif(not SEMVER_CHECKS.exists(), reason="./test.sh --full installs cargo-semver-checks")
 
 
 def describe(name: str, tree: Path, *selection: str) -> Path:

@@ -46,7 +46,7 @@ def test_a_wrong_group_is_refused(words: str) -> None:
 def test_only_the_tested_rust_denies_warnings(tmp_path: Path) -> None:
     (tested,) = re.findall(r'tested-rust = "(.+)"', (CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"))
     environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    for version, lints in ((tested, "-D warnings"), ("1.100", "--cap-lints warn")):
+    for version, lints in ((tested, "-D warnings"), ("1.999", "--cap-lints warn")):
         write_script(tmp_path / "cargo", f"echo cargo {version}.0")
         assert lints in output_of("./test.sh", "--", "printenv", "RUSTFLAGS", env=environment)
 

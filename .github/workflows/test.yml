@@ -9,7 +9,7 @@ permissions:
   contents: read
 env:
   # tested-rust of Cargo.toml: only with it do warnings fail.
-  RUSTUP_TOOLCHAIN: "1.95"
+  RUSTUP_TOOLCHAIN: "1.100"
   DEBIAN_FRONTEND: noninteractive
 defaults:
   run:
@@ -56,6 +56,9 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: tests/node_clients/package.json
       - uses: mamba-org/setup-micromamba@v3
       - run: *prepare
       - name: All groups, without the tests that need control groups of version 1

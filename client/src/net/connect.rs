@@ -97,8 +97,8 @@ impl Default for ConnectOptions {
 /// Sixteen random bytes, which identify a client.
 pub(crate) fn random_id() -> [u8; 16] {
     let mut id = [0; 16];
-    for half in id.chunks_exact_mut(8) {
-        half.copy_from_slice(&random_word().to_le_bytes());
+    for half in id.as_chunks_mut().0 {
+        *half = random_word().to_le_bytes();
     }
     id
 }

@@ -78,9 +78,8 @@ impl OwnershipTable {
             return false;
         };
         let newer = |known: u64| (unpack(known).epoch < heard.epoch).then(|| pack(heard));
-        #[allow(deprecated, reason = "Rust 1.90 lacks the new name of `fetch_update`")]
         let taken = word
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, newer)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, newer)
             .is_ok();
         if taken {
             self.changes.fetch_add(1, Ordering::Release);

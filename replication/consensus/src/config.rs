@@ -73,6 +73,8 @@ impl Config {
         let config = openraft::Config {
             cluster_name: format!("group {group}"),
             heartbeat_interval: millis(self.heartbeat),
+            // The group's task `heartbeats` replaces openraft's timer.
+            enable_tick: false,
             // No heartbeats are sent while entries are, because entries serve the same purpose.
             heartbeat_min_interval: Some(millis(self.heartbeat)),
             election_timeout_min: millis(self.election_min),
@@ -84,17 +86,16 @@ impl Config {
             purge_batch_size: 1,
             enable_pre_vote: Some(true),
             enable_elect: elects,
-            // A leader's last entries may be on other members' disks but not on its own. If it continued in its old term, it
-            // would write other entries at the same indexes.
+            // A former leader would stand for election at its start, even if it may have lost entries and `elects` is false.
             enable_leader_restore: Some(false),
             // Heartbeats have a lane of their own. A follower's refusal of a heartbeat may therefore arrive after its
             // acknowledgement of the entries that it lacked. With this setting the leader searches for the last matching
             // entry again. Without it the group would end with a panic.
             allow_log_reversion: Some(true),
             // A leader that reaches only a minority keeps those members from following another leader. Without a majority it
-            // therefore repeatedly stops its heartbeats, long enough for an election.
+            // therefore repeatedly stops sending, long enough for an election.
             quorum_loss_probe_interval: self.silence(),
-            backoff: "50ms 100ms ...200ms".to_owned(),
+            backoff: Some("50ms 100ms ...200ms".to_owned()),
             ..openraft::Config::default()
         };
         config
@@ -103,7 +104,7 @@ impl Config {
             .map_err(|error| StartError::Config(error.to_string()))
     }
 
-    /// Returns how long a leader without a majority sends no heartbeats before it sends them again, in milliseconds.
+    /// Returns how long a leader without a majority sends nothing before it tries again, in milliseconds.
     fn silence(&self) -> Option<u64> {
         #[cfg(feature = "mutants")]
         if batchkv_simulation::mutant::is(batchkv_simulation::mutant::Mutant::LoneLeader) {

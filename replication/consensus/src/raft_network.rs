@@ -10,7 +10,7 @@ use openraft::errors::{
 };
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
@@ -22,8 +22,8 @@ use crate::rpc_error::{RpcError, error_of};
 use crate::snapshot_transfer;
 use crate::state_machine_adapter::{RaftSnapshot, SnapshotContent};
 use crate::transport::Lane;
-use crate::types::{MemberAddress, Types, Vote};
-use crate::wire::{Begin, Reply, Request};
+use crate::types::{MemberAddress, Types, Vote, last_log_id};
+use crate::wire::{Begin, Candidacy, Reply, Request};
 
 /// Makes [`Peer`]s for one group.
 pub(crate) struct PeerFactory {
@@ -75,18 +75,22 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         append: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let (lane, time_limit) = if append.entries.is_empty() {
             (Lane::Urgent, option.hard_ttl())
         } else {
             (Lane::Entries, self.time_limit)
         };
         self.log.reporter.announces(append.leader_commit);
+        let (previous, last) = (append.prev_log_id, last_log_id(&append));
         let request = Request::Append(append, self.log.shared());
-        match self.peer.call(lane, request, time_limit).await {
-            Ok(Reply::Appended(appended)) => Ok(appended),
-            other => Err(self.error(RPCTypes::AppendEntries, error_of(other))),
-        }
+        let result = match self.peer.call(lane, request, time_limit).await {
+            Ok(Reply::Appended(appended)) => appended
+                .to_result(previous, last)
+                .ok_or(RpcError::UnexpectedReply),
+            other => Err(error_of(other)),
+        };
+        result.map_err(|error| self.error(RPCTypes::AppendEntries, error))
     }
 
     async fn vote(
@@ -94,7 +98,7 @@ impl RaftNetworkV2<Types> for Peer {
         vote: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(Request::Vote(vote), option).await
+        self.ask(Request::Vote(Candidacy::new(&vote)), option).await
     }
 
     async fn pre_vote(
@@ -102,7 +106,8 @@ impl RaftNetworkV2<Types> for Peer {
         vote: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(Request::PreVote(vote), option).await
+        self.ask(Request::PreVote(Candidacy::new(&vote)), option)
+            .await
     }
 
     async fn full_snapshot(

@@ -1,9 +1,8 @@
-//! Tokio's current-thread runtime for openraft, with aligned timers: a sleep until a deadline ends at the next of a few
+//! Tokio's current-thread runtime for openraft, with aligned timers: a timeout at a deadline ends at the next of a few
 //! common times.
 //!
-//! The ticks of each group start at a random time, and each tick wakes the thread. So does each heartbeat that a tick causes,
-//! and each answer. With common times a server with many idle groups wakes only a few times per heartbeat interval, whatever
-//! the number of groups. The interval of ticks does not change, because it is a multiple of [`STEP`]; only their phase does.
+//! Each follower wakes its thread once per election timeout, at a random time. So does each heartbeat, and each answer. With
+//! common times a server with many idle groups wakes only a few times per heartbeat interval, whatever the number of groups.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -41,7 +40,7 @@ fn common(deadline: TokioInstant) -> TokioInstant {
 
 /// Sleeps for `time`, and then until the next common time.
 pub(crate) async fn sleep_aligned(time: Duration) {
-    AlignedTimers::sleep_until(TokioInstant::now() + time).await;
+    TokioRuntime::sleep_until(common(TokioInstant::now() + time)).await;
 }
 
 /// Sleeps until the group's next heartbeat. Heartbeats are one step more than `interval` apart: openraft leaves out one that comes
@@ -84,7 +83,7 @@ impl AsyncRuntime for AlignedTimers {
     }
 
     fn sleep_until(deadline: TokioInstant) -> Self::Sleep {
-        TokioRuntime::sleep_until(common(deadline))
+        TokioRuntime::sleep_until(deadline)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
@@ -98,7 +97,7 @@ impl AsyncRuntime for AlignedTimers {
         deadline: TokioInstant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout_at(deadline, future)
+        TokioRuntime::timeout_at(common(deadline), future)
     }
 
     fn is_panic(join_error: &Self::JoinError) -> bool {
@@ -146,7 +145,12 @@ mod tests {
             (101, 125),
             (201, 225),
         ] {
-            AlignedTimers::sleep_until(at(deadline)).await;
+            let never = std::future::pending::<()>();
+            assert!(
+                AlignedTimers::timeout_at(at(deadline), never)
+                    .await
+                    .is_err()
+            );
             assert_eq!(TokioInstant::now(), at(moment), "{deadline} ms");
         }
     }

@@ -8,6 +8,7 @@ use openraft::RaftTypeConfig;
 use openraft::impls::{
     BoxedErrorSource, EntryPayload, InlineBatch, OneshotResponder, leader_id_std,
 };
+use openraft::raft::AppendEntriesRequest;
 use openraft::type_config::alias::{self, CommittedLeaderIdOf};
 use openraft_rt::deterministic_rng::DeterministicRng;
 
@@ -38,7 +39,9 @@ impl RaftTypeConfig for Types {
     // One leader a term, as in the paper; openraft's own default allows several.
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<ProposalBatch, u64, MemberAddress>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, MemberAddress>;
+    type Payload = EntryPayload<ProposalBatch, Membership>;
     type Entry = openraft::Entry<CommittedLeaderIdOf<Self>, Self::Payload>;
     type AsyncRuntime = Runtime;
     type Responder<T>
@@ -97,6 +100,12 @@ pub(crate) fn entry_bytes(entry: &Entry) -> usize {
             EntryPayload::Normal(round) => round.bytes() + 16 * round.proposals.len(),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         }
+}
+
+/// Returns a request's last entry, or for a heartbeat the entry that it names.
+pub(crate) fn last_log_id(append: &AppendEntriesRequest<Types>) -> Option<LogId> {
+    let last = append.entries.last().map(|entry| entry.log_id);
+    last.or(append.prev_log_id)
 }
 
 /// The vote and the last entry of a member when it left its group. If the member returns, it begins with an empty log. It

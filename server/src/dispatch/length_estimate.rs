@@ -22,10 +22,8 @@ impl LengthEstimate {
     }
 
     pub(super) fn observe(&self, bytes: usize) {
-        let next = |before: usize| Some(bytes.max(before - before / FALL_PART));
-        self.0
-            .fetch_update(Relaxed, Relaxed, next)
-            .expect("each estimate has a next one");
+        let next = |before: usize| bytes.max(before - before / FALL_PART);
+        self.0.update(Relaxed, Relaxed, next);
     }
 }
 

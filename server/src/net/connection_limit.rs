@@ -123,12 +123,11 @@ impl OpenConnection {
     }
 }
 
-#[allow(deprecated, reason = "Rust 1.90 lacks the new name of `fetch_update`")]
 fn take_reserved(stats: &Stats) -> bool {
     let take = |used| (used < RESERVED_CONNECTIONS).then_some(used + 1);
     stats
         .reserved_connections
-        .fetch_update(Relaxed, Relaxed, take)
+        .try_update(Relaxed, Relaxed, take)
         .is_ok()
 }
 

@@ -49,10 +49,9 @@ impl EarliestDeadline {
     }
 
     pub(crate) fn begin_sweep(&self) {
-        #[allow(deprecated, reason = "Rust 1.90 lacks the new name of `fetch_update`")]
-        let _always = self.written.fetch_update(SeqCst, SeqCst, |written| {
+        self.written.update(SeqCst, SeqCst, |written| {
             self.swept.fetch_min(written, SeqCst);
-            Some(NONE)
+            NONE
         });
     }
 

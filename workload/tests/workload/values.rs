@@ -127,7 +127,7 @@ fn values_differ_by_key_and_by_write_and_do_not_compress() {
         );
         for key in [b"1", b"2"] {
             let value = value(key, stamp, 128);
-            for word in value[16..].chunks_exact(8) {
+            for word in value[16..].as_chunks::<8>().0 {
                 assert!(seen.insert(word.to_vec()), "a word occurs twice");
                 word.iter().for_each(|&byte| counts[usize::from(byte)] += 1);
             }

@@ -410,7 +410,7 @@ fn sent_operations_equal_the_generated_streams() {
         operations
     };
     let (mut is_warm, mut batches) = (true, 0);
-    for batch in asked.lock().unwrap().chunks_exact(BATCH_SIZE) {
+    for batch in asked.lock().unwrap().as_chunks::<BATCH_SIZE>().0 {
         let batch = sorted(batch.to_vec());
         if !is_warm {
             assert_eq!(batch, sorted(draw(&mut run, BATCH_SIZE)));

@@ -137,7 +137,7 @@ impl Results {
         let mut files = StampedFiles {
             dir,
             // The first programs had no ids.
-            stamp: Some(summary.stamp()).filter(|_| !summary.run.is_empty()),
+            stamp: (!summary.run.is_empty()).then(|| summary.stamp()),
             foreign: None,
         };
         let resources = match files.parse(RESOURCES_FILE, Samples::from_csv) {

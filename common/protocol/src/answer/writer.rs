@@ -455,8 +455,9 @@ fn value_room(answer: &mut [u8], value_bytes: usize) -> &mut [u8] {
 fn freshness_bytes(freshness: Freshness) -> [u8; 3 * size_of::<u64>()] {
     let mut bytes = [0; 3 * size_of::<u64>()];
     let fields = [freshness.entry, freshness.behind, nanos(freshness.heard)];
-    for (place, field) in bytes.chunks_exact_mut(size_of::<u64>()).zip(fields) {
-        place.copy_from_slice(&field.to_le_bytes());
+    let (places, _) = bytes.as_chunks_mut();
+    for (place, field) in places.iter_mut().zip(fields) {
+        *place = field.to_le_bytes();
     }
     bytes
 }

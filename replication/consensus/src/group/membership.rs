@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
-use openraft::raft::VoteRequest;
 use openraft::{ChangeMembers, Instant as _, RaftMetrics};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -15,10 +14,7 @@ use crate::error::ChangeError;
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 use crate::state_machine_adapter::Raft;
 use crate::task;
-use crate::types::{MemberAddress, Types, Vote};
-
-/// A transfer of leadership fails if no other member leads within this many leases.
-const TRANSFER_LEASES: u32 = 3;
+use crate::types::{MemberAddress, Types};
 
 /// The kinds of changes.
 pub(crate) enum MembershipChange {
@@ -145,40 +141,18 @@ async fn transfer(raft: &Raft, (node, lease): (u64, Duration), to: u64) -> Resul
     if to == node {
         return Ok(());
     }
-    let term = raft.metrics().borrow_watched().current_term;
     let triggered = raft.trigger().transfer_leader(to).await;
     triggered.map_err(|_| ChangeError::Stopped)?;
-    // The caller has its own timeout, which may end the wait sooner.
-    let undoing = task::spawn(take_back(raft.clone(), (term, to), TRANSFER_LEASES * lease));
+    // If the transfer fails, this member stands for election after an election timeout. The caller's timeout ends the wait.
     let wait = raft.wait(None);
     let led = wait.metrics(|metrics| metrics.current_leader == Some(to), "transfer");
-    let led = led.await.map(|_| ()).map_err(|_| ChangeError::Stopped);
-    undoing.abort();
-    led
+    led.await.map(|_| ()).map_err(|_| ChangeError::Stopped)
 }
 
 /// Whether this member leads, and `member` has answered no message of the last `time`.
 fn is_silent(metrics: &RaftMetrics<Types>, member: u64, time: Duration) -> bool {
     let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(&member));
     answered.is_some_and(|sent| sent.as_ref().is_none_or(|sent| sent.elapsed() > time))
-}
-
-/// Ends a failed transfer. A leader that transfers leadership accepts no proposals until another member leads. If none does
-/// within `time_limit`, this member votes for the intended leader, as if that one had asked. It then no longer leads, and
-/// takes part in elections like all others.
-async fn take_back(raft: Raft, (term, to): (u64, u64), time_limit: Duration) {
-    tokio::time::sleep(time_limit).await;
-    let leads = {
-        let metrics = raft.metrics();
-        let metrics = metrics.borrow_watched();
-        metrics.state.is_leader() && metrics.current_term == term
-    };
-    if leads {
-        let last = raft.data_metrics().borrow_watched().last_log;
-        let mut vote = VoteRequest::new(Vote::new(term + 1, to), last);
-        vote.leadership_transfer = true;
-        let _stopped = raft.vote(vote).await;
-    }
 }
 
 fn member(address: &str) -> Result<MemberAddress, ChangeError> {

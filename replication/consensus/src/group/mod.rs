@@ -8,7 +8,7 @@
 //!  GroupHandle::set_voters … -------------> membership        one change at a time
 //!  answer                   <-------------- state machine     applies committed entries, in log order
 //!  GroupHandle::status      <-------------- status, log_purge
-//!                                           ticks, early_election   heartbeats and elections
+//!                                           heartbeats, early_election
 //! ```
 //!
 //! - The timers of all groups fire together.
@@ -25,6 +25,7 @@ mod early_election;
 mod eligibility;
 mod full_replication;
 mod handle;
+mod heartbeats;
 mod last_contact;
 mod log_purge;
 mod membership;
@@ -32,7 +33,6 @@ mod proposer;
 mod read_index;
 mod rpc_handler;
 mod status;
-mod ticks;
 
 use std::marker::PhantomData;
 use std::rc::Rc;
@@ -195,8 +195,7 @@ fn spawn_tasks(
 ) -> Vec<JoinHandle<()>> {
     let (raft, log) = (member.raft.clone(), member.log.clone());
     let (node, time_limit) = (proposer.node, config.election_max);
-    let times = (config.heartbeat, time_limit);
-    let ticking = ticks::run((group, raft.clone()), ends.last_contact, times);
+    let beating = heartbeats::run(group, raft.clone(), config.heartbeat);
     let purging =
         log_purge::keep_bounded(raft.clone(), log.clone(), config, ends.applied.subscribe());
     let finishing = membership::finish_begun(raft.clone(), ends.status.subscribe(), time_limit);
@@ -215,7 +214,7 @@ fn spawn_tasks(
         member.receiver.expire_idle();
     });
     vec![
-        task::spawn(ticking),
+        task::spawn(beating),
         task::spawn(electing),
         task::spawn(proposer.run(ends.submissions)),
         task::spawn(reads.clone().run(LeaderCheck::Confirm, ends.confirms)),

@@ -2,18 +2,15 @@
 
 use std::cell::Cell;
 use std::future::ready;
-use std::pin::pin;
 use std::rc::Rc;
 
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
-use futures_util::future::{Either, LocalBoxFuture, select};
+use futures_util::future::LocalBoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesRequest;
 use openraft::storage::Snapshot;
-use openraft_rt_tokio::TokioInstant;
 use tokio::time::{sleep, timeout};
 
 use super::last_contact::LastContact;
@@ -27,8 +24,8 @@ use crate::rpc::{Rpc, RpcHandler};
 use crate::snapshot_transfer::{TransferEnd, TransferReceiver};
 use crate::snapshot_turns::SnapshotTurns;
 use crate::state_machine_adapter::{Raft, SnapshotContent};
-use crate::types::{LogId, Types, Vote};
-use crate::wire::{Begin, RefusedRequest, Reply, Request, VoterState};
+use crate::types::{LogId, Types, Vote, last_log_id};
+use crate::wire::{Appended, Begin, RefusedRequest, Reply, Request, VoterState};
 
 /// Serves the requests that other members of a group send to this one.
 pub(crate) struct GroupRpcHandler {
@@ -93,17 +90,17 @@ impl GroupRpcHandler {
                     self.wait_for_room(append.leader_commit).await?;
                 }
                 let appended = self.append(append).await?;
-                if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
+                if !matches!(appended, Appended::HigherVote(_)) {
                     self.last_contact.note(last_contact);
                     self.log.set_shared(shared);
                 }
                 Ok(Reply::Appended(appended))
             }
-            Request::Vote(vote) | Request::PreVote(vote)
+            Request::Vote(candidacy) | Request::PreVote(candidacy)
                 if self
                     .votes_from
                     .get()
-                    .is_none_or(|floor| vote.last_log_id < floor) =>
+                    .is_none_or(|floor| candidacy.last < floor) =>
             {
                 Err(RefusedRequest::Failed)
             }
@@ -115,10 +112,13 @@ impl GroupRpcHandler {
                 leads: { self.raft.server_metrics().borrow_watched().state }.is_leader(),
                 recovers: self.recovers.get(),
             })),
-            Request::Vote(vote) => self.raft.vote(vote).await.map(Reply::Voted).map_err(failed),
-            Request::PreVote(vote) => {
-                let voted = self.raft.pre_vote(vote).map_err(failed);
-                voted.await.map(Reply::Voted)
+            Request::Vote(candidacy) => {
+                let voted = self.raft.vote(candidacy.to_request(self.vote())).await;
+                voted.map(Reply::Voted).map_err(failed)
+            }
+            Request::PreVote(candidacy) => {
+                let voted = self.raft.pre_vote(candidacy.to_request(self.vote())).await;
+                voted.map(Reply::Voted).map_err(failed)
             }
             Request::Transfer(transfer) => {
                 let transferred = self.raft.handle_transfer_leader(transfer);
@@ -161,13 +161,10 @@ impl GroupRpcHandler {
         Ok(())
     }
 
-    /// Appends entries, and answers heartbeats early. Openraft answers a heartbeat only once all earlier entries are on disk.
-    /// With slow disks at the followers, a leader would lose its lease. Here a heartbeat is answered as soon as it is
-    /// accepted.
     async fn append(
         &self,
         mut append: AppendEntriesRequest<Types>,
-    ) -> Result<AppendEntriesResponse<Types>, RefusedRequest> {
+    ) -> Result<Appended, RefusedRequest> {
         let ids = append.entries.iter().map(|entry| entry.log_id);
         let mut ids = append.prev_log_id.into_iter().chain(ids);
         if ids.any(|id| self.contradicts(id)) && append.vote >= self.vote() {
@@ -177,31 +174,12 @@ impl GroupRpcHandler {
         let fits = { append.prev_log_id }.is_none_or(|id| self.log.reaches(id));
         // Openraft also remembers a commit index whose entries the member lacks. If a majority then loses these entries with its
         // power, openraft applies entries that do not exist, and panics.
-        let last = append.entries.last().map(|entry| entry.log_id);
-        let known = last
-            .or(append.prev_log_id)
-            .filter(|_| fits && vote >= self.vote());
+        let last = last_log_id(&append);
+        let known = last.filter(|_| fits && vote >= self.vote());
         append.leader_commit = append.leader_commit.min(known);
-        // The entries that the answer claims are on disk.
-        let flushed = self.raft.watch_log_progress().get();
-        let is_flushed = flushed.is_some_and(|at| {
-            at.vote == vote && at.last_log_id >= append.prev_log_id && append.entries.is_empty()
-        });
-        let is_heartbeat = is_flushed && fits;
-        let came = TokioInstant::now();
-        let appended = pin!(self.raft.append_entries(append));
-        if !is_heartbeat || self.log.journal().is_none() {
-            return appended.await.map_err(|_| RefusedRequest::Failed);
-        }
-        // This request is queued after the heartbeat, so it is answered once the heartbeat is accepted.
-        let taken = self.raft.with_raft_state(move |state| {
-            *state.vote_ref() == vote && state.vote_last_modified() >= Some(came)
-        });
-        match select(appended, pin!(taken)).await {
-            Either::Left((appended, _)) => appended.map_err(|_| RefusedRequest::Failed),
-            Either::Right((Ok(true), _)) => Ok(AppendEntriesResponse::Success),
-            Either::Right((_, appended)) => appended.await.map_err(|_| RefusedRequest::Failed),
-        }
+        let appended = self.raft.append_entries(append).await;
+        let result = appended.map_err(|_| RefusedRequest::Failed)?;
+        Ok(Appended::new(&result, last))
     }
 
     fn contradicts(&self, id: LogId) -> bool {

@@ -33,18 +33,19 @@
 //! A message is malformed if it is cut short, has extra bytes, or has a value out of range. It then ends the connection that
 //! it arrived on. `call` is chosen by the caller, and matches a reply with its request.
 
+mod raft_messages;
 mod read;
 mod write;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderRequest, TransferLeaderResponse, VoteResponse,
 };
 
 use crate::poll::report::Report;
 use crate::types::{LogId, SnapshotMeta, Types, Vote};
 
+pub(crate) use raft_messages::{Appended, Candidacy};
 pub(crate) use read::{Reader, read};
 pub(crate) use write::{Writer, write};
 
@@ -82,8 +83,8 @@ pub(crate) struct Begin {
 pub(crate) enum Request {
     /// With the index of the last entry that all members have.
     Append(AppendEntriesRequest<Types>, u64),
-    Vote(VoteRequest<Types>),
-    PreVote(VoteRequest<Types>),
+    Vote(Candidacy),
+    PreVote(Candidacy),
     Transfer(TransferLeaderRequest<Types>),
     Begin(Box<Begin>),
     Chunk {
@@ -117,7 +118,7 @@ pub(crate) struct VoterState {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reply {
-    Appended(AppendEntriesResponse<Types>),
+    Appended(Appended),
     Voted(VoteResponse<Types>),
     Transferred(TransferLeaderResponse<Types>),
     Next { number: u64 },

@@ -5,11 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, Bytes};
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
+    VoteResponse,
 };
 
-use super::{Begin, Body, Envelope, Malformed, RefusedRequest, Reply, Request, VoterState, kind};
+use super::{
+    Appended, Begin, Body, Candidacy, Envelope, Malformed, RefusedRequest, Reply, Request,
+    VoterState, kind,
+};
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 use crate::poll::report::Report;
 use crate::types::{
@@ -41,8 +44,8 @@ impl Reader {
     fn body(&mut self, kind: u8) -> Read<Body> {
         Ok(match kind {
             kind::APPEND => Body::Request(Request::Append(self.append()?, self.u64()?)),
-            kind::VOTE => Body::Request(Request::Vote(self.vote_request()?)),
-            kind::PRE_VOTE => Body::Request(Request::PreVote(self.vote_request()?)),
+            kind::VOTE => Body::Request(Request::Vote(self.candidacy()?)),
+            kind::PRE_VOTE => Body::Request(Request::PreVote(self.candidacy()?)),
             kind::TRANSFER => Body::Request(Request::Transfer(self.transfer()?)),
             kind::BEGIN => Body::Request(Request::Begin(Box::new(self.begin()?))),
             kind::CHUNK => Body::Request(self.chunk()?),
@@ -201,10 +204,12 @@ impl Reader {
         })
     }
 
-    fn vote_request(&mut self) -> Read<VoteRequest<Types>> {
-        let mut request = VoteRequest::new(self.vote()?, self.option()?);
-        request.leadership_transfer = self.flag()?;
-        Ok(request)
+    fn candidacy(&mut self) -> Read<Candidacy> {
+        Ok(Candidacy {
+            vote: self.vote()?,
+            last: self.option()?,
+            is_transfer: self.flag()?,
+        })
     }
 
     fn transfer(&mut self) -> Read<TransferLeaderRequest<Types>> {
@@ -215,12 +220,12 @@ impl Reader {
         ))
     }
 
-    fn appended(&mut self) -> Read<AppendEntriesResponse<Types>> {
+    fn appended(&mut self) -> Read<Appended> {
         Ok(match self.u8()? {
-            0 => AppendEntriesResponse::Success,
-            1 => AppendEntriesResponse::PartialSuccess(self.option()?),
-            2 => AppendEntriesResponse::Conflict,
-            3 => AppendEntriesResponse::HigherVote(self.vote()?),
+            0 => Appended::All,
+            1 => Appended::Partly(self.option()?),
+            2 => Appended::Conflict,
+            3 => Appended::HigherVote(self.vote()?),
             _ => return Err(Malformed("unknown answer to an append")),
         })
     }

@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteResponse,
 };
 use proptest::prelude::*;
 
-use super::{Begin, Body, Envelope, RefusedRequest, Reply, Request, VoterState, read, write};
+use super::{
+    Appended, Begin, Body, Candidacy, Envelope, RefusedRequest, Reply, Request, VoterState, read,
+    write,
+};
 use crate::poll::report::Report;
 use crate::types::{
     Entry, LogId, MemberAddress, Membership, ProposalBatch, SnapshotMeta, StoredMembership,
@@ -51,7 +53,7 @@ fn members() -> impl Strategy<Value = Membership> {
     })
 }
 
-fn payload() -> impl Strategy<Value = EntryPayload<ProposalBatch, u64, MemberAddress>> {
+fn payload() -> impl Strategy<Value = EntryPayload<ProposalBatch, Membership>> {
     let proposal = prop::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from);
     let round = (any::<u64>(), prop::collection::vec(proposal, 0..4)).prop_map(
         |(time_millis, proposals)| ProposalBatch {
@@ -112,10 +114,10 @@ fn begin() -> impl Strategy<Value = Begin> {
 
 fn request() -> impl Strategy<Value = Request> {
     let ask = || {
-        (vote(), option(), any::<bool>()).prop_map(|(vote, last, transfer)| {
-            let mut request = VoteRequest::new(vote, last);
-            request.leadership_transfer = transfer;
-            request
+        (vote(), option(), any::<bool>()).prop_map(|(vote, last, is_transfer)| Candidacy {
+            vote,
+            last,
+            is_transfer,
         })
     };
     let bytes = prop::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from);
@@ -147,10 +149,10 @@ fn request() -> impl Strategy<Value = Request> {
 
 fn reply() -> impl Strategy<Value = Reply> {
     let appended = prop_oneof![
-        Just(AppendEntriesResponse::Success),
-        option().prop_map(AppendEntriesResponse::PartialSuccess),
-        Just(AppendEntriesResponse::Conflict),
-        vote().prop_map(AppendEntriesResponse::HigherVote),
+        Just(Appended::All),
+        option().prop_map(Appended::Partly),
+        Just(Appended::Conflict),
+        vote().prop_map(Appended::HigherVote),
     ];
     let transferred = prop_oneof![
         Just(Ok(())),

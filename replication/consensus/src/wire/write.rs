@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteResponse,
 };
 
-use super::{Begin, Body, Envelope, RefusedRequest, Reply, Request, kind};
+use super::{Appended, Begin, Body, Candidacy, Envelope, RefusedRequest, Reply, Request, kind};
 use crate::poll::report::Report;
 use crate::types::{
     Entry, LogId, Membership, ProposalBatch, SnapshotMeta, Types, Vote, entry_bytes,
@@ -57,11 +56,11 @@ impl<B: BufMut> Writer<B> {
             }
             Request::Vote(vote) => {
                 self.head(kind::VOTE, envelope);
-                self.vote_request(vote);
+                self.candidacy(vote);
             }
             Request::PreVote(vote) => {
                 self.head(kind::PRE_VOTE, envelope);
-                self.vote_request(vote);
+                self.candidacy(vote);
             }
             Request::Transfer(transfer) => {
                 self.head(kind::TRANSFER, envelope);
@@ -232,10 +231,10 @@ impl<B: BufMut> Writer<B> {
         self.members(meta.last_membership.membership());
     }
 
-    fn vote_request(&mut self, request: &VoteRequest<Types>) {
-        self.vote(&request.vote);
-        self.option(request.last_log_id.as_ref());
-        self.0.put_u8(request.leadership_transfer.into());
+    fn candidacy(&mut self, candidacy: &Candidacy) {
+        self.vote(&candidacy.vote);
+        self.option(candidacy.last.as_ref());
+        self.0.put_u8(candidacy.is_transfer.into());
     }
 
     fn transfer(&mut self, transfer: &TransferLeaderRequest<Types>) {
@@ -244,15 +243,15 @@ impl<B: BufMut> Writer<B> {
         self.option(transfer.last_log_id());
     }
 
-    fn appended(&mut self, appended: &AppendEntriesResponse<Types>) {
+    fn appended(&mut self, appended: &Appended) {
         match appended {
-            AppendEntriesResponse::Success => self.0.put_u8(0),
-            AppendEntriesResponse::PartialSuccess(position) => {
+            Appended::All => self.0.put_u8(0),
+            Appended::Partly(position) => {
                 self.0.put_u8(1);
                 self.option(position.as_ref());
             }
-            AppendEntriesResponse::Conflict => self.0.put_u8(2),
-            AppendEntriesResponse::HigherVote(vote) => {
+            Appended::Conflict => self.0.put_u8(2),
+            Appended::HigherVote(vote) => {
                 self.0.put_u8(3);
                 self.vote(vote);
             }

@@ -59,9 +59,9 @@ pub(super) async fn view(
 
 /// The epoch in the names and values of a reply to `SENTINEL MASTER`; 0 if it has none.
 fn epoch(fields: &Value) -> u64 {
-    let mut pairs = fields.items().chunks_exact(2);
-    let pair = pairs.find(|pair| pair[0].text() == "config-epoch");
-    pair.map_or(0, |pair| pair[1].number())
+    let (pairs, _) = fields.items().as_chunks();
+    let pair = pairs.iter().find(|[name, _]| name.text() == "config-epoch");
+    pair.map_or(0, |[_, value]| value.number())
 }
 
 /// The names in lines like `master0:name=orders,status=ok`.

@@ -99,10 +99,11 @@ fn address(member: &Value, source: &str) -> Option<String> {
         return None;
     };
     let metadata = rest.get(1).map_or(&[][..], Value::items);
-    let ip = metadata.chunks_exact(2).find(|pair| pair[0].text() == "ip");
+    let (pairs, _) = metadata.as_chunks();
+    let ip = pairs.iter().find(|[name, _]| name.text() == "ip");
     let host = match (host.text(), ip) {
         // The member is to be named by its host name, and has none.
-        ("?", Some(pair)) => pair[1].text(),
+        ("?", Some([_, ip])) => ip.text(),
         ("" | "?", _) => source.rsplit_once(':')?.0,
         (host, _) => host,
     };
