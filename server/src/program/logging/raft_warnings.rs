@@ -13,8 +13,9 @@ const ROUTINE: [&str; 7] = [
     "step error: has to forward request",
 ];
 /// A message to another member has failed. Raft repeats it, and the member reports a silent server in its own words.
-const FAILED_MESSAGE: [&str; 5] = [
-    "failed to send a heartbeat",
+const FAILED_MESSAGE: [&str; 6] = [
+    "heartbeat failed",
+    "heartbeat response",
     "recv RPCError",
     "update progress error",
     "while requesting",
@@ -34,7 +35,7 @@ mod tests {
 
     #[test]
     fn only_unknown_warnings_count() {
-        assert!(!shows_fault("failed to send a heartbeat"));
+        assert!(!shows_fault("id=1 target=2 heartbeat failed"));
         assert!(!shows_fault("error: the group does not run there"));
         assert!(shows_fault("conflict 3 < last matching 4"));
     }
