@@ -86,7 +86,7 @@ impl Config {
             purge_batch_size: 1,
             enable_pre_vote: Some(true),
             enable_elect: elects,
-            // A former leader would stand for election at its start, even if it may have lost entries and `elects` is false.
+            // With this setting on, a restarted leader stands for election at once, even if `elects` is false.
             enable_leader_restore: Some(false),
             // Heartbeats have a lane of their own. A follower's refusal of a heartbeat may therefore arrive after its
             // acknowledgement of the entries that it lacked. With this setting the leader searches for the last matching

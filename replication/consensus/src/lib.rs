@@ -1,7 +1,7 @@
 //! Raft groups for batchkv: a majority of members holds every acknowledged write, and a group works while a majority runs.
 //!
-//! This is the only crate that depends on openraft, pinned because it is an alpha version. No openraft type is part of the
-//! public API. A server runs one [`Node`], which is one thread with all groups of the server. There is one group for each
+//! This is the only crate that depends on openraft, whose version is pinned. No openraft type is part of the public API.
+//! A server runs one [`Node`], which is one thread with all groups of the server. There is one group for each
 //! partition that the server holds, and one for the directory. Other threads use [`GroupHandle`]s.
 //!
 //! ```text

@@ -1,8 +1,7 @@
-//! Tokio's current-thread runtime for openraft, with aligned timers: a timeout at a deadline ends at the next of a few
-//! common times.
+//! Tokio's current-thread runtime for openraft, with aligned timers: deadlines are rounded up to a few common times.
 //!
-//! Each follower wakes its thread once per election timeout, at a random time. So does each heartbeat, and each answer. With
-//! common times a server with many idle groups wakes only a few times per heartbeat interval, whatever the number of groups.
+//! Heartbeats, their answers and the followers' election timers all wake the thread. With common times a server with many idle
+//! groups wakes only a few times per heartbeat interval, whatever the number of groups.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -102,7 +102,7 @@ pub(crate) fn entry_bytes(entry: &Entry) -> usize {
         }
 }
 
-/// Returns a request's last entry, or for a heartbeat the entry that it names.
+/// Returns the id of a request's last entry, or its `prev_log_id` if it has no entries.
 pub(crate) fn last_log_id(append: &AppendEntriesRequest<Types>) -> Option<LogId> {
     let last = append.entries.last().map(|entry| entry.log_id);
     last.or(append.prev_log_id)

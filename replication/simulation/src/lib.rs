@@ -20,16 +20,18 @@ pub mod net;
 
 use rand_xoshiro::Xoshiro256PlusPlus;
 use rand_xoshiro::rand_core::{Rng, SeedableRng};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 thread_local! {
     static RANDOM: RefCell<Xoshiro256PlusPlus> = RefCell::new(Xoshiro256PlusPlus::seed_from_u64(0));
+    static HAS_STALLS: Cell<bool> = const { Cell::new(true) };
 }
 
 /// Resets this thread's simulated world: its random numbers, a network without listeners and faults, and no disks.
 pub fn begin(seed: u64, mutant: Option<mutant::Mutant>) {
     RANDOM.set(Xoshiro256PlusPlus::seed_from_u64(seed));
+    HAS_STALLS.set(true);
     mutant::choose(mutant);
     answer_mutant::choose(None);
     budget_mutant::choose(None);
@@ -54,4 +56,16 @@ pub fn below(n: u64) -> u64 {
 #[must_use]
 pub fn up_to(longest: Duration) -> Duration {
     Duration::from_micros(below(longest.as_micros() as u64 + 1))
+}
+
+/// Simulates a thread that gets no core for a while: one in `one_in` calls sleeps for up to `longest`.
+pub async fn stall(one_in: u64, longest: Duration) {
+    if HAS_STALLS.get() && below(one_in) == 0 {
+        tokio::time::sleep(up_to(longest)).await;
+    }
+}
+
+/// From now on no thread of this world [stalls](stall), so that a test can measure how long requests take.
+pub fn end_stalls() {
+    HAS_STALLS.set(false);
 }

@@ -8,7 +8,7 @@ use batchkv_consensus::LeaderCheck;
 use batchkv_consensus::transport::memory::Faults;
 use batchkv_protocol::Refusal;
 use batchkv_simulation::mutant::Mutant;
-use batchkv_simulation::{below, random, up_to};
+use batchkv_simulation::{below, end_stalls, random, up_to};
 use batchkv_workload::history::Action;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -255,6 +255,7 @@ fn fifty_connections_share_their_polls_and_their_entries() {
 #[test]
 fn a_silent_leader_delays_only_its_own_partition() {
     holds(async |world: &Rc<SimCluster>| {
+        end_stalls();
         let leaders = [0, 1].map(|it| world.leader(it).unwrap().0.member.id());
         let follower = world.ids().into_iter().find(|id| !leaders.contains(id));
         let (_, follower) = world.server(follower.unwrap()).unwrap();

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use batchkv_client::{Batch, Client};
+use batchkv_simulation::end_stalls;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -87,6 +88,7 @@ fn a_lone_get_polls_one_follower() {
 #[test]
 fn a_silent_follower_fails_no_get() {
     holds(async |world: &Rc<SimCluster>| {
+        end_stalls();
         let client = warm_client(world).await;
         let leader = world.leader(0).unwrap().0.member.id();
         for follower in world.ids().into_iter().filter(|id| *id != leader) {
@@ -107,6 +109,7 @@ fn a_silent_follower_fails_no_get() {
 #[test]
 fn puts_to_a_silent_leader_delay_no_put_of_another_partition() {
     holds(async |world: &Rc<SimCluster>| {
+        end_stalls();
         let client = warm_client(world).await;
         let slowest_put = async |crowd: &mut JoinSet<_>, crowd_size| {
             let mut slowest = Duration::ZERO;

@@ -22,13 +22,12 @@ use batchkv_server::session::{Progress, ServerIdentity, Session, WindowBuffer};
 use batchkv_server::shared_map::SharedMap;
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_simulation::net::{Listener, Stream};
-use batchkv_simulation::{below, up_to};
+use batchkv_simulation::stall;
 use batchkv_store::Dashmap;
 use batchkv_store::memory_limit::engine_limit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use crate::redis_port::RedisPort;
 
@@ -238,10 +237,7 @@ async fn serve(mut stream: Stream, service: &Service) -> io::Result<()> {
     let (mut input, mut out) = (ReceiveBuffer::default(), SendBuffer::default());
     let mut scratch = WindowBuffer::default();
     loop {
-        // Simulates a thread that gets no core for a while and executes its groups late.
-        if below(BUSY_ONE_IN) == 0 {
-            sleep(up_to(BUSY_TIME_MAX)).await;
-        }
+        stall(BUSY_ONE_IN, BUSY_TIME_MAX).await;
         let executor = &*service.executor;
         let progress = session.advance(executor, &mut scratch, &mut input, &mut out, FRAME_BYTES);
         stream.write_all(out.pending()).await?;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The shortest time between two forwards for one server. A refused forward is made up for by the server's next report.
+/// The shortest time between two forwards for one server. The server repeats its report, so a forward may be dropped.
 const FORWARD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The times of the recent forwards, by the id of the server that has moved.

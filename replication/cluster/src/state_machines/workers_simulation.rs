@@ -1,12 +1,11 @@
 //! Replaces `workers` under the feature `simulation`: tasks instead of threads, with occasional delays.
 
 use super::worker_state::WorkerState;
-use batchkv_simulation::{below, up_to};
+use batchkv_simulation::{below, stall};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::sleep;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -69,9 +68,7 @@ impl Workers {
 
 async fn work(mut jobs: mpsc::UnboundedReceiver<Job>) {
     while let Some(job) = jobs.recv().await {
-        if below(LATE_ONE_IN) == 0 {
-            sleep(up_to(LATE_TIME_MAX)).await;
-        }
+        stall(LATE_ONE_IN, LATE_TIME_MAX).await;
         job();
     }
 }

@@ -255,8 +255,9 @@ impl<S: StateMachine> GroupHandle<S> {
             .await
     }
 
-    /// Transfers the group's leadership to a voter. Returns when this member knows that the other one leads. Until then
-    /// proposals are refused, and are certainly not appended. A transfer to a silent member times out before it begins.
+    /// Transfers the group's leadership to a voter. Returns when this member knows that the other one leads. During a
+    /// transfer proposals are refused, and are certainly not appended. An election ends a transfer that fails, and the call then
+    /// times out. A transfer to a silent member times out before it begins.
     pub async fn transfer(&self, to: u64, time_limit: Duration) -> Result<(), ChangeError> {
         self.order(MembershipChange::Transfer(to), time_limit).await
     }

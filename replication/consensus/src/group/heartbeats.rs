@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
+use tokio::sync::watch;
 
+use super::status::{Role, Status};
 use crate::runtime::sleep_until_heartbeat;
 use crate::state_machine_adapter::Raft;
 
 /// Runs until the group stops.
-pub(super) async fn run(group: u32, raft: Raft, interval: Duration) {
-    let mut metrics = raft.server_metrics();
-    loop {
-        let leads = metrics.borrow_watched().state.is_leader();
-        if leads && raft.trigger().heartbeat().await.is_err() {
+pub(super) async fn run(
+    group: u32,
+    raft: Raft,
+    mut status: watch::Receiver<Status>,
+    interval: Duration,
+) {
+    while status.wait_for(|it| it.role == Role::Leader).await.is_ok() {
+        if raft.trigger().heartbeat().await.is_err() {
             return;
         }
-        tokio::select! {
-            biased;
-            changed = metrics.changed() => if changed.is_err() { return },
-            () = sleep_until_heartbeat(group, interval), if leads => {}
-        }
+        sleep_until_heartbeat(group, interval).await;
     }
 }

@@ -195,7 +195,12 @@ fn spawn_tasks(
 ) -> Vec<JoinHandle<()>> {
     let (raft, log) = (member.raft.clone(), member.log.clone());
     let (node, time_limit) = (proposer.node, config.election_max);
-    let beating = heartbeats::run(group, raft.clone(), config.heartbeat);
+    let beating = heartbeats::run(
+        group,
+        raft.clone(),
+        ends.status.subscribe(),
+        config.heartbeat,
+    );
     let purging =
         log_purge::keep_bounded(raft.clone(), log.clone(), config, ends.applied.subscribe());
     let finishing = membership::finish_begun(raft.clone(), ends.status.subscribe(), time_limit);

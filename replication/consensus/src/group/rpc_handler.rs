@@ -25,7 +25,7 @@ use crate::snapshot_transfer::{TransferEnd, TransferReceiver};
 use crate::snapshot_turns::SnapshotTurns;
 use crate::state_machine_adapter::{Raft, SnapshotContent};
 use crate::types::{LogId, Types, Vote, last_log_id};
-use crate::wire::{Appended, Begin, RefusedRequest, Reply, Request, VoterState};
+use crate::wire::{AppendReply, Begin, RefusedRequest, Reply, Request, VoterState};
 
 /// Serves the requests that other members of a group send to this one.
 pub(crate) struct GroupRpcHandler {
@@ -90,7 +90,7 @@ impl GroupRpcHandler {
                     self.wait_for_room(append.leader_commit).await?;
                 }
                 let appended = self.append(append).await?;
-                if !matches!(appended, Appended::HigherVote(_)) {
+                if !matches!(appended, AppendReply::HigherVote(_)) {
                     self.last_contact.note(last_contact);
                     self.log.set_shared(shared);
                 }
@@ -164,7 +164,7 @@ impl GroupRpcHandler {
     async fn append(
         &self,
         mut append: AppendEntriesRequest<Types>,
-    ) -> Result<Appended, RefusedRequest> {
+    ) -> Result<AppendReply, RefusedRequest> {
         let ids = append.entries.iter().map(|entry| entry.log_id);
         let mut ids = append.prev_log_id.into_iter().chain(ids);
         if ids.any(|id| self.contradicts(id)) && append.vote >= self.vote() {
@@ -179,7 +179,7 @@ impl GroupRpcHandler {
         append.leader_commit = append.leader_commit.min(known);
         let appended = self.raft.append_entries(append).await;
         let result = appended.map_err(|_| RefusedRequest::Failed)?;
-        Ok(Appended::new(&result, last))
+        Ok(AppendReply::new(&result, last))
     }
 
     fn contradicts(&self, id: LogId) -> bool {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -145,6 +146,14 @@ pub(super) fn matched(metrics: &RaftMetrics<Types>, member: u64) -> Option<u64> 
     Some(replication.get(&member)?.as_ref()?.index)
 }
 
+/// Leaves out the one field that changes with each message from the leader.
+fn without_contact(metrics: &RaftServerMetrics<Types>) -> RaftServerMetrics<Types> {
+    RaftServerMetrics {
+        last_leader_contact: None,
+        ..metrics.clone()
+    }
+}
+
 /// Publishes openraft's metrics in `status` until the group stops.
 pub(crate) async fn publish(
     raft: Raft,
@@ -155,6 +164,7 @@ pub(crate) async fn publish(
     let (mut all, mut server) = (raft.metrics(), raft.server_metrics());
     loop {
         let now = Status::of(&all.borrow_watched(), log.bytes());
+        let known = without_contact(&server.borrow_watched());
         let stopped = now.role == Role::Stopped;
         // A heartbeat alone does not wake the receivers.
         status.send_if_modified(|published| {
@@ -166,10 +176,10 @@ pub(crate) async fn publish(
         if stopped || all.changed().await.is_err() {
             break;
         }
-        // Openraft updates the rarer channel first, so an update that is missed here is read in the next iteration.
+        let is_new = |metrics: &RaftServerMetrics<Types>| without_contact(metrics) != known;
         tokio::select! {
             biased;
-            changed = server.changed() => if changed.is_err() { break },
+            changed = server.wait_until(is_new) => if changed.is_err() { break },
             () = sleep_aligned(STATUS_EVERY) => {}
         }
     }

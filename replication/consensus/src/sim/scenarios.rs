@@ -170,6 +170,42 @@ fn a_leader_goes_on_serving_instead_of_transferring_to_a_silent_member() {
 }
 
 #[test]
+fn the_group_serves_again_if_the_next_leader_falls_silent_during_a_transfer() {
+    with_three(Config::default(), async |cluster| {
+        let (leader, to) = (cluster.leader().ok_or("no leader")?, followers(cluster)[0]);
+        cluster.write_one().await?;
+        let term = leader.handle.status().term;
+        cluster.network.set_held(to, true);
+        let handed = leader
+            .handle
+            .transfer(to, 3 * Config::default().election_max);
+        assert_eq!(handed.await, Err(ChangeError::TimedOut));
+        let next = cluster.leader().ok_or("no leader")?;
+        assert!(next.handle.status().term > term);
+        let proposed = next.handle.propose(proposal(cluster.operation()), None);
+        assert!(proposed.await.is_ok());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_follower_publishes_its_counters_less_often_than_it_gets_entries() {
+    const ENTRIES: u32 = 100;
+    with_three(Config::default(), async |cluster| {
+        let follower = cluster.member(followers(cluster)[0]).ok_or("no follower")?;
+        let (mut last, mut publications) = (0, 0);
+        for _ in 0..ENTRIES {
+            cluster.write_one().await?;
+            let now = follower.handle.status().last;
+            publications += u32::from(now != last);
+            last = now;
+        }
+        assert!((1..ENTRIES / 2).contains(&publications), "{publications}");
+        Ok(())
+    });
+}
+
+#[test]
 fn one_change_of_the_members_at_a_time() {
     with_three(Config::default(), async |cluster| {
         let (leader, follower) = (cluster.leader().ok_or("no leader")?, followers(cluster)[0]);

@@ -5,6 +5,7 @@
 //!
 //! append     1  vote | option prev | option commit | count u32 | { entry } | shared u64
 //! vote       2  vote | option last | transfer u8               pre-vote 3: the same
+//!                                                              transfer: the previous term's leader has ordered the election
 //! transfer   4  vote | to u64 | option last
 //! begin      5  vote | transfer u64 | time u64 | option last | option members-at | members
 //! chunk      6  transfer u64 | number u64 | crc32c u32 | bytes
@@ -45,7 +46,7 @@ use openraft::raft::{
 use crate::poll::report::Report;
 use crate::types::{LogId, SnapshotMeta, Types, Vote};
 
-pub(crate) use raft_messages::{Appended, Candidacy};
+pub(crate) use raft_messages::{AppendReply, Candidacy};
 pub(crate) use read::{Reader, read};
 pub(crate) use write::{Writer, write};
 
@@ -118,7 +119,7 @@ pub(crate) struct VoterState {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reply {
-    Appended(Appended),
+    Appended(AppendReply),
     Voted(VoteResponse<Types>),
     Transferred(TransferLeaderResponse<Types>),
     Next { number: u64 },

@@ -1,4 +1,4 @@
-//! The messages that openraft's types describe in more detail than the wire does.
+//! Converts between openraft's messages and the shorter ones on the wire.
 //!
 //! The wire must not follow openraft, because members of two versions form a cluster during an upgrade.
 
@@ -25,8 +25,8 @@ impl Candidacy {
         }
     }
 
-    /// Returns the request for a voter whose vote is `own`. A transfer ends only the lease of the leader that ordered it.
-    /// A term has one leader, so the term identifies that leader.
+    /// Returns the request for a voter whose vote is `own`. Openraft needs the vote of the leader that ordered a transfer, which
+    /// the wire lacks. A term has one leader, so `own` is that vote if the voter follows a leader of the previous term.
     pub(crate) fn to_request(self, own: Vote) -> VoteRequest<Types> {
         let is_next_term = own.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
         let ends_lease = self.is_transfer && own.committed && is_next_term;
@@ -40,7 +40,7 @@ impl Candidacy {
 
 /// A follower's answer to entries or a heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Appended {
+pub(crate) enum AppendReply {
     All,
     /// The follower has accepted the entries up to this one.
     Partly(Option<LogId>),
@@ -49,7 +49,7 @@ pub(crate) enum Appended {
     HigherVote(Vote),
 }
 
-impl Appended {
+impl AppendReply {
     /// `last` is the request's [`last_log_id`](crate::types::last_log_id).
     pub(crate) fn new(result: &AppendResult<Types>, last: Option<LogId>) -> Self {
         match result {
@@ -118,7 +118,7 @@ mod tests {
             }),
             Err(AppendError::HigherVote(Vote::new(2, 1))),
         ] {
-            let answer = Appended::new(&result, last);
+            let answer = AppendReply::new(&result, last);
             assert_eq!(answer.to_result(previous, last), Some(result));
         }
     }
@@ -126,8 +126,8 @@ mod tests {
     #[test]
     fn an_answer_about_entries_that_were_not_sent_has_no_result() {
         let id = |index| Some(LogId::new_term_index(1, index));
-        assert_eq!(Appended::Partly(id(7)).to_result(id(3), id(6)), None);
-        assert_eq!(Appended::Partly(id(2)).to_result(id(3), id(6)), None);
-        assert_eq!(Appended::Conflict.to_result(None, id(6)), None);
+        assert_eq!(AppendReply::Partly(id(7)).to_result(id(3), id(6)), None);
+        assert_eq!(AppendReply::Partly(id(2)).to_result(id(3), id(6)), None);
+        assert_eq!(AppendReply::Conflict.to_result(None, id(6)), None);
     }
 }

@@ -10,7 +10,7 @@ use openraft::raft::{
 };
 
 use super::{
-    Appended, Begin, Body, Candidacy, Envelope, Malformed, RefusedRequest, Reply, Request,
+    AppendReply, Begin, Body, Candidacy, Envelope, Malformed, RefusedRequest, Reply, Request,
     VoterState, kind,
 };
 use crate::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
@@ -220,12 +220,12 @@ impl Reader {
         ))
     }
 
-    fn appended(&mut self) -> Read<Appended> {
+    fn appended(&mut self) -> Read<AppendReply> {
         Ok(match self.u8()? {
-            0 => Appended::All,
-            1 => Appended::Partly(self.option()?),
-            2 => Appended::Conflict,
-            3 => Appended::HigherVote(self.vote()?),
+            0 => AppendReply::All,
+            1 => AppendReply::Partly(self.option()?),
+            2 => AppendReply::Conflict,
+            3 => AppendReply::HigherVote(self.vote()?),
             _ => return Err(Malformed("unknown answer to an append")),
         })
     }

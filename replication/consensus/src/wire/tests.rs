@@ -8,8 +8,8 @@ use openraft::raft::{
 use proptest::prelude::*;
 
 use super::{
-    Appended, Begin, Body, Candidacy, Envelope, RefusedRequest, Reply, Request, VoterState, read,
-    write,
+    AppendReply, Begin, Body, Candidacy, Envelope, RefusedRequest, Reply, Request, VoterState,
+    read, write,
 };
 use crate::poll::report::Report;
 use crate::types::{
@@ -149,10 +149,10 @@ fn request() -> impl Strategy<Value = Request> {
 
 fn reply() -> impl Strategy<Value = Reply> {
     let appended = prop_oneof![
-        Just(Appended::All),
-        option().prop_map(Appended::Partly),
-        Just(Appended::Conflict),
-        vote().prop_map(Appended::HigherVote),
+        Just(AppendReply::All),
+        option().prop_map(AppendReply::Partly),
+        Just(AppendReply::Conflict),
+        vote().prop_map(AppendReply::HigherVote),
     ];
     let transferred = prop_oneof![
         Just(Ok(())),

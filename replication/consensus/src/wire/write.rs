@@ -8,7 +8,7 @@ use openraft::raft::{
     AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteResponse,
 };
 
-use super::{Appended, Begin, Body, Candidacy, Envelope, RefusedRequest, Reply, Request, kind};
+use super::{AppendReply, Begin, Body, Candidacy, Envelope, RefusedRequest, Reply, Request, kind};
 use crate::poll::report::Report;
 use crate::types::{
     Entry, LogId, Membership, ProposalBatch, SnapshotMeta, Types, Vote, entry_bytes,
@@ -54,13 +54,13 @@ impl<B: BufMut> Writer<B> {
                 self.append(append);
                 self.0.put_u64_le(*shared);
             }
-            Request::Vote(vote) => {
+            Request::Vote(candidacy) => {
                 self.head(kind::VOTE, envelope);
-                self.candidacy(vote);
+                self.candidacy(candidacy);
             }
-            Request::PreVote(vote) => {
+            Request::PreVote(candidacy) => {
                 self.head(kind::PRE_VOTE, envelope);
-                self.candidacy(vote);
+                self.candidacy(candidacy);
             }
             Request::Transfer(transfer) => {
                 self.head(kind::TRANSFER, envelope);
@@ -243,15 +243,15 @@ impl<B: BufMut> Writer<B> {
         self.option(transfer.last_log_id());
     }
 
-    fn appended(&mut self, appended: &Appended) {
+    fn appended(&mut self, appended: &AppendReply) {
         match appended {
-            Appended::All => self.0.put_u8(0),
-            Appended::Partly(position) => {
+            AppendReply::All => self.0.put_u8(0),
+            AppendReply::Partly(position) => {
                 self.0.put_u8(1);
                 self.option(position.as_ref());
             }
-            Appended::Conflict => self.0.put_u8(2),
-            Appended::HigherVote(vote) => {
+            AppendReply::Conflict => self.0.put_u8(2),
+            AppendReply::HigherVote(vote) => {
                 self.0.put_u8(3);
                 self.vote(vote);
             }
