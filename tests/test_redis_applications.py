@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
@@ -24,16 +23,18 @@ pytestmark = [pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT), pyt
 
 # Visits a page that counts in its session, and prints the count and the cookie.
 EXPRESS_PROGRAM = """
+import {RedisStore} from "connect-redis";
+import express from "express";
+import sessions from "express-session";
+import {createClient} from "redis";
 const [url, cookie] = process.argv.slice(1);
-require("redis").createClient({url}).connect().then((client) => {
-    const store = new (require("connect-redis").RedisStore)({client});
-    const app = require("express")().use(require("express-session")({store, secret: "s", resave: false, saveUninitialized: false}));
-    app.get("/", ({session}, response) => response.json(session.visits = (session.visits ?? 0) + 1));
-    const server = app.listen(0, "127.0.0.1", async () => {
-        const page = await fetch(`http://127.0.0.1:${server.address().port}`, {headers: {cookie}});
-        console.log(await page.text(), page.headers.get("set-cookie")?.split(";")[0]);
-        process.exit();
-    });
+const store = new RedisStore({client: await createClient({url}).connect()});
+const app = express().use(sessions({store, secret: "s", resave: false, saveUninitialized: false}));
+app.get("/", ({session}, response) => response.json(session.visits = (session.visits ?? 0) + 1));
+const server = app.listen(0, "127.0.0.1", async () => {
+    const page = await fetch(`http://127.0.0.1:${server.address().port}`, {headers: {cookie}});
+    console.log(await page.text(), page.headers.get("set-cookie")?.split(";")[0]);
+    process.exit();
 });
 """
 
@@ -78,8 +79,8 @@ def test_django_flask_limiter_and_a_lock_keep_their_state(store: Store) -> None:
 @pytest.mark.skipif(not (NODE_MODULES / "connect-redis").exists(), reason="./test.sh --full installs connect-redis where Node.js 26 is")
 def test_express_keeps_its_session(store: Store) -> None:
     def visit(url: str, cookie: str) -> list[str]:
-        command, variables = ["node", "--eval", EXPRESS_PROGRAM, url, cookie], os.environ | {"NODE_PATH": str(NODE_MODULES)}
-        return subprocess.check_output(command, text=True, timeout=RUN_SECS_MAX, env=variables).split()
+        command = ["node", "--input-type=module", "--eval", EXPRESS_PROGRAM, url, cookie]
+        return subprocess.check_output(command, text=True, timeout=RUN_SECS_MAX, cwd=NODE_MODULES.parent).split()
 
     visits, cookie = visit(store.urls[0], "")
     store.kill_leader()
