@@ -1,6 +1,5 @@
 //! Replaces [`member`](crate::member) in a program that was built without clusters.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 
@@ -18,7 +17,7 @@ use crate::cluster_args::ClusterArgs;
 pub(crate) enum ClusterSettings {}
 
 impl ClusterSettings {
-    pub(crate) fn membership(self, _: Option<Durability>) -> anyhow::Result<Infallible> {
+    pub(crate) fn membership(self, _: Option<Durability>) -> anyhow::Result<Self> {
         match self {}
     }
 }
@@ -35,7 +34,7 @@ impl ClusterArgs {
 
 pub(crate) async fn run_member(
     _: ExtendedConfig,
-    membership: Infallible,
+    membership: ClusterSettings,
     _: Listeners,
     _: impl FnOnce(Handle),
     _: impl Future<Output = ()>,
