@@ -46,11 +46,11 @@ install_containers() {
 
 # A Rust of its own, so that the user's toolchain gets no further targets. It may be older than rust-version: see CONTRIBUTING.md.
 install_cross_compilers() {
-    local version=1.96.0
+    local version=1.94.0
     install_packages aarch64-linux-gnu-gcc:crossbuild-essential-arm64 qemu-aarch64-static:qemu-user-static
     [ -x .cache/cross/bin/cargo ] && [[ $(.cache/cross/bin/cargo --version) = "cargo $version "* ]] && return
     micromamba create --yes --quiet --prefix "$PWD/.cache/cross" --channel conda-forge \
-        "rust=$version" rust-std-aarch64-unknown-linux-gnu rust-std-aarch64-apple-darwin
+        "rust=$version" "rust-std-aarch64-unknown-linux-gnu=$version" "rust-std-aarch64-apple-darwin=$version"
 }
 
 # The library of CloudLab's profiles, which runs only on Python 2.7. A profile needs few of its dependencies.

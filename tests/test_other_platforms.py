@@ -19,6 +19,8 @@ from user_shell import check_summary, read_json, write_script
 
 TOOLCHAIN = CHECKOUT / ".cache/cross/bin"
 BUILD = CHECKOUT / ".cache/cross-build"
+# These are stable in the Rust that the project requires, but not yet in the older one of TOOLCHAIN.
+LATER_FEATURES = "atomic_try_update"
 ARM = "aarch64-unknown-linux-gnu"
 MAC = "aarch64-apple-darwin"
 LINKER = "aarch64-linux-gnu-gcc"
@@ -40,7 +42,8 @@ def cargo(target: str, line: str, code: int = 0) -> str:
     environment = own_build(BUILD) | {
         "PATH": f"{TOOLCHAIN}:{os.environ['PATH']}",
         "RUSTC_WORKSPACE_WRAPPER": "",
-        "RUSTFLAGS": "-D warnings -C lto=off",
+        "RUSTC_BOOTSTRAP": "1",
+        "RUSTFLAGS": f"-D warnings -C lto=off -Z crate-attr=feature({LATER_FEATURES})",
         "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER": LINKER,
     }
     return output_of("cargo", *line.split(), "--locked", "--ignore-rust-version", f"--target={target}", env=environment, code=code)
