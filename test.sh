@@ -30,7 +30,7 @@ Options:
                               for ARM; and, with their services masked, Prometheus, redis_exporter,
                               HAProxy and nutcracker. With micromamba, into .cache/: podman,
                               Kubernetes, geni-lib, actionlint, and Rust for ARM and macOS.
-                              It does not install Node.js 26. A skipped test then fails
+                              A skipped test then fails, so install Node.js 26 first
                               --only and --without also narrow these two options
 
 Instead of the tests:

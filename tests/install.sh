@@ -44,7 +44,8 @@ install_containers() {
         podman=5 netavark aardvark-dns conmon runc docker-compose
 }
 
-# A Rust of its own, so that the user's toolchain gets no further targets. It may be older than rust-version: see CONTRIBUTING.md.
+# A Rust of its own, so that the user's toolchain gets no further targets. It is older than rust-version, as a mirror
+# of conda-forge may lack the library for ARM in later versions.
 install_cross_compilers() {
     local version=1.94.0
     install_packages aarch64-linux-gnu-gcc:crossbuild-essential-arm64 qemu-aarch64-static:qemu-user-static

@@ -76,7 +76,7 @@ def test_django_flask_limiter_and_a_lock_keep_their_state(store: Store) -> None:
     assert rival.acquire() and cache.clear() and cache.get("user") is None
 
 
-@pytest.mark.skipif(not (NODE_MODULES / "connect-redis").exists(), reason="./test.sh --full installs connect-redis where Node.js 26 is")
+@pytest.mark.skipif(not (NODE_MODULES / "connect-redis").exists(), reason="needs Node.js 26, and connect-redis from ./test.sh --full")
 def test_express_keeps_its_session(store: Store) -> None:
     def visit(url: str, cookie: str) -> list[str]:
         command = ["node", "--input-type=module", "--eval", EXPRESS_PROGRAM, url, cookie]

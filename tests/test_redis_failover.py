@@ -129,7 +129,7 @@ class Cluster:
 @pytest.mark.cgroup_v1
 @pytest.mark.skipif(
     not (shutil.which("node") and shutil.which("redis-cli") and (NODE_MODULES / "ioredis").exists()),
-    reason="needs redis-cli and ioredis: ./test.sh installs that where Node.js 26 is",
+    reason="needs redis-cli, Node.js 26, and ioredis from ./test.sh --full",
 )
 def test_applications_survive_their_member(tmp_path: Path) -> None:
     with OwnMachine("sentinel") as machine:

@@ -61,7 +61,7 @@ def test_redis_py_writes_a_long_pipeline_before_it_reads(address: Address) -> No
 
 @pytest.mark.skipif(
     not (shutil.which("node") and (NODE_MODULES / "ioredis").exists()),
-    reason="ioredis is not installed: ./test.sh installs it where Node.js 26 is",
+    reason="needs Node.js 26, and ioredis from ./test.sh --full",
 )
 @pytest.mark.full
 def test_ioredis(address: Address) -> None:

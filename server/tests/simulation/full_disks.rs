@@ -48,7 +48,7 @@ async fn write(client: &Client, key: u64, value: Option<&[u8]>) -> bool {
             other => assert_eq!(other, Some(Outcome::Unknown), "key {key}"),
         }
     }
-    panic!("the disks refuse more than puts: the writes of key {key} get no answer");
+    panic!("the writes of key {key} get no answer");
 }
 
 #[test]

@@ -256,8 +256,8 @@ impl<S: StateMachine> GroupHandle<S> {
     }
 
     /// Transfers the group's leadership to a voter. Returns when this member knows that the other one leads. During a
-    /// transfer proposals are refused, and are certainly not appended. An election ends a transfer that fails, and the call then
-    /// times out. A transfer to a silent member times out before it begins.
+    /// transfer proposals are refused, and are certainly not appended. If it fails, the group elects a leader, but the call waits
+    /// until `time_limit`. A transfer to a silent member times out before it begins.
     pub async fn transfer(&self, to: u64, time_limit: Duration) -> Result<(), ChangeError> {
         self.order(MembershipChange::Transfer(to), time_limit).await
     }

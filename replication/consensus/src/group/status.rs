@@ -147,7 +147,7 @@ pub(super) fn matched(metrics: &RaftMetrics<Types>, member: u64) -> Option<u64> 
 }
 
 /// Leaves out the one field that changes with each message from the leader.
-fn without_contact(metrics: &RaftServerMetrics<Types>) -> RaftServerMetrics<Types> {
+fn without_leader_contact(metrics: &RaftServerMetrics<Types>) -> RaftServerMetrics<Types> {
     RaftServerMetrics {
         last_leader_contact: None,
         ..metrics.clone()
@@ -164,7 +164,7 @@ pub(crate) async fn publish(
     let (mut all, mut server) = (raft.metrics(), raft.server_metrics());
     loop {
         let now = Status::of(&all.borrow_watched(), log.bytes());
-        let known = without_contact(&server.borrow_watched());
+        let known = without_leader_contact(&server.borrow_watched());
         let stopped = now.role == Role::Stopped;
         // A heartbeat alone does not wake the receivers.
         status.send_if_modified(|published| {
@@ -176,7 +176,7 @@ pub(crate) async fn publish(
         if stopped || all.changed().await.is_err() {
             break;
         }
-        let is_new = |metrics: &RaftServerMetrics<Types>| without_contact(metrics) != known;
+        let is_new = |metrics: &RaftServerMetrics<Types>| without_leader_contact(metrics) != known;
         tokio::select! {
             biased;
             changed = server.wait_until(is_new) => if changed.is_err() { break },

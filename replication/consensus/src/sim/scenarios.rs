@@ -170,7 +170,7 @@ fn a_leader_goes_on_serving_instead_of_transferring_to_a_silent_member() {
 }
 
 #[test]
-fn the_group_serves_again_if_the_next_leader_falls_silent_during_a_transfer() {
+fn the_group_serves_again_if_the_target_of_a_transfer_falls_silent() {
     with_three(Config::default(), async |cluster| {
         let (leader, to) = (cluster.leader().ok_or("no leader")?, followers(cluster)[0]);
         cluster.write_one().await?;
@@ -193,7 +193,8 @@ fn a_follower_publishes_its_counters_less_often_than_it_gets_entries() {
     const ENTRIES: u32 = 100;
     with_three(Config::default(), async |cluster| {
         let follower = cluster.member(followers(cluster)[0]).ok_or("no follower")?;
-        let (mut last, mut publications) = (0, 0);
+        let mut last = follower.handle.status().last;
+        let mut publications = 0;
         for _ in 0..ENTRIES {
             cluster.write_one().await?;
             let now = follower.handle.status().last;

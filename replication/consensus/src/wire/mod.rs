@@ -4,8 +4,8 @@
 //! message    := kind u8 | group u32 | call u64 | body          integers are little-endian, of fixed width
 //!
 //! append     1  vote | option prev | option commit | count u32 | { entry } | shared u64
-//! vote       2  vote | option last | transfer u8               pre-vote 3: the same
-//!                                                              transfer: the previous term's leader has ordered the election
+//! vote       2  vote | option last | ordered u8                pre-vote 3: the same
+//!                                                              ordered: by the previous term's leader, as a transfer
 //! transfer   4  vote | to u64 | option last
 //! begin      5  vote | transfer u64 | time u64 | option last | option members-at | members
 //! chunk      6  transfer u64 | number u64 | crc32c u32 | bytes

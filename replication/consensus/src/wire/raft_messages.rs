@@ -25,8 +25,8 @@ impl Candidacy {
         }
     }
 
-    /// Returns the request for a voter whose vote is `own`. Openraft needs the vote of the leader that ordered a transfer, which
-    /// the wire lacks. A term has one leader, so `own` is that vote if the voter follows a leader of the previous term.
+    /// Returns the request for a voter whose vote is `own`. Openraft must know which leader has ordered a transfer, and the wire
+    /// does not say. A term has one leader, so a voter that follows a leader of the previous term names that leader.
     pub(crate) fn to_request(self, own: Vote) -> VoteRequest<Types> {
         let is_next_term = own.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
         let ends_lease = self.is_transfer && own.committed && is_next_term;
