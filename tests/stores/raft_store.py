@@ -26,6 +26,8 @@ class Store(SyncObj):
             # The default periods would let each command wait for 0.1 s.
             autoTickPeriod=0.002,
             appendEntriesPeriod=0.005,
+            # By default a member that starts late lacks a link for 5 s. PySyncObj has no pre-vote, so that member deposes the leader.
+            connectionRetryTime=0.05,
             # While a member receives a snapshot, PySyncObj 0.3.17 applies the uncommitted entries of its old log.
             logCompactionMinEntries=1 << 30,
         )
