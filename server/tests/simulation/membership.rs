@@ -16,8 +16,10 @@ use crate::sim_cluster::{PARTITIONS, REPLICAS, SimCluster, join_all, run_as};
 
 /// Sends one request of an operator.
 pub(crate) async fn befall(world: &SimCluster, machine: usize) {
+    // The directory accepts a drain while it counts a server that has just died. Without a spare machine that drain cannot end.
+    let has_spare_machine = world.machines.len() > world.replicas.get().max(REPLICAS) as usize;
     match below(2) {
-        0 if world.machines.len() > REPLICAS as usize => drain(world, machine).await,
+        0 if has_spare_machine => drain(world, machine).await,
         _ => transfer_leaderships(world).await,
     }
 }
