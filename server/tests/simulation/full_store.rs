@@ -7,6 +7,7 @@ use std::time::Duration;
 use batchkv_client::{Batch, Client, Outcome};
 use batchkv_cluster::gossip::SUSPECT_AFTER;
 use batchkv_protocol::Refusal;
+use batchkv_simulation::end_stalls;
 use batchkv_simulation::mutant::Mutant;
 use batchkv_store::Engine as _;
 use tokio::time::sleep;
@@ -132,6 +133,8 @@ async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
             .map(|(_, server)| server.member.full_servers())
             .collect::<Vec<_>>()
     };
+    // Stalls delay what leaders know of free memory, and docs/guarantees.md allows a member to exceed its limit then.
+    end_stalls();
     world.found().await?;
     for round in 0..2 {
         if full_servers().await.iter().any(|full| !full.is_empty()) {
