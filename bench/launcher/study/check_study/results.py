@@ -46,12 +46,17 @@ _ERROR_REPLIES = ("-", "SERVER_ERROR", "CLIENT_ERROR")
 _NO_REPLIES = ("the end of the connection", "nothing for ", "no connection")
 # The text of an error reply in the client's messages.
 _QUOTED_REPLY = re.compile(r'answers "([^"]*)')
-# With one of these words an error reply says that the store is full.
+# With one of these words an error reply may mean that the store is full. That is enough to prevent an accusation.
 _SHORTAGE = re.compile(r"full|\boom|memory|space|nospc|room|capacity|quota|limit|too many|max\w* ?(keys|records|entries|size)")
 # These phrases contain such a word, but say nothing about the store's size.
 _NO_SHORTAGE = re.compile(
     r"dataset in memory|(not |success)fully|unknown namespace|queue (is )?full"
     r"|(time|retry|rate) limit|too many (retries|attempts|clients|open|pending)"
+)
+# A bridge also passes on the errors of its library and system, such as "connection pool is full". Only these phrases mean the store.
+_FULL_STORE = re.compile(
+    r"(^|^err |: |\b(store|storage|database|db|cache|table|map|shard) ?(is )?)full\b"
+    r"|\boom\b|(out ?of|no|not enough) ?(memory|space|room)|nospc|(too many|max\w*) ?(keys|records|entries)"
 )
 
 
@@ -91,13 +96,16 @@ def through_bridge(result: Result, outcome: Outcome, complaints: str) -> Result:
     if outcome.has_failed_bridge:
         # Each further load would wait as long for a bridge that hangs.
         hangs = any(it["role"] == "bridge" and it["kind"] == "timeout" for it in outcome.failures)
-        return Result(NOT_TRIED, complaints, hangs and not summary.get("events"), "a bridge has failed: see above")
+        ends_check = hangs and not summary.get("events")
+        return Result(NOT_TRIED, complaints, ends_check=ends_check, inconclusive_reason="a bridge has failed: see above")
     if outcome.has_failed_server or result.status == PASSED or result.inconclusive_reason:
         return result
     if _is_blamed_by_recheck(summary, result):
         return Result(BUG, f"{result.text}\n{complaints}\n{BRIDGE_HINT}", ends_check=not summary.get("events"))
-    has_operation_failures = summary.get("has_error_replies") or summary.get("has_hang_ups")
-    is_full = _says_it_is_full(" ".join(it["reason"] for it in summary.get("findings", ())))
+    replies = _quoted_replies(" ".join(it["reason"] for it in summary.get("findings", ())))
+    # The flags omit the errors that the client gets while it searches for a member.
+    has_operation_failures = summary.get("has_error_replies") or summary.get("has_hang_ups") or any(map(_may_mean_full, replies))
+    is_full = any(_FULL_STORE.search(reply) for reply in replies)
     breach = outcome.failure(CONTRACT)
     has_probe_failures = breach is not None and not _is_refusal(breach["message"], has_members=False)
     if result.status == BUG or has_probe_failures or (has_operation_failures and not is_full):
@@ -113,7 +121,7 @@ def _has_wrong_reply(outcome: Outcome) -> bool:
 
 
 def _is_blamed_by_recheck(summary: Summary, result: Result) -> bool:
-    """Whether the store did not serve the new bridge. That proves nothing while a server is down, because a library may need all."""
+    """Whether the store failed the recheck. That proves nothing while a server is down: the client library may need every server."""
     events = summary.get("events", ())
     actions = [event["action"] for event in events]
     if _missed_event(events) or _slow_restart(events) or actions.count("kill") > actions.count("restart"):
@@ -164,8 +172,15 @@ def _of_failed_client(summary: Summary, failure: str, may_fill: bool) -> Result:
 
 
 def _says_it_is_full(messages: str) -> bool:
-    replies = _QUOTED_REPLY.findall(messages.lower().replace("_", " "))
-    return any(_SHORTAGE.search(_NO_SHORTAGE.sub("", reply)) for reply in replies)
+    return any(map(_may_mean_full, _quoted_replies(messages)))
+
+
+def _quoted_replies(messages: str) -> list[str]:
+    return _QUOTED_REPLY.findall(messages.lower().replace("_", " "))
+
+
+def _may_mean_full(reply: str) -> bool:
+    return bool(_SHORTAGE.search(_NO_SHORTAGE.sub("", reply)))
 
 
 def has_refused_load(outcome: Outcome) -> bool:

@@ -334,6 +334,29 @@ def test_silence_behind_a_bridge_is_a_bug_only_if_a_new_bridge_meets_it_too(
     assert (result.status, bool(result.inconclusive_reason)) == (status, is_inconclusive)
 
 
+FULL_BEHIND_BRIDGE = ("full", "the store is full", "StoreFull", "OOM", "ERR_NO_SPACE", "put: out of memory", "too many keys")
+LIBRARY_ERRORS = (
+    "invalid memory address or nil pointer dereference",
+    "connection pool is full",
+    "429 Too Many Requests",
+    "no buffer space available",
+    "can't find service Namespace.Get",
+    "limit reached",
+)
+
+
+@pytest.mark.parametrize("error", [*FULL_BEHIND_BRIDGE, *LIBRARY_ERRORS])
+@pytest.mark.parametrize("prefix", ["ERR ", "ERR bridge: "])
+def test_errors_behind_a_bridge_prevent_a_pass_unless_they_say_that_the_store_is_full(prefix: str, error: str) -> None:
+    during_load = with_errors(prefix + error)
+    after_restart = with_second_failure(f'it answers "{prefix}{error}"')
+    for summary in (during_load, after_restart):
+        outcome = Outcome(1, Path(), [], summary)
+        result = results.through_bridge(results.judge(outcome, "", has_members=True), outcome, "")
+        assert result.status == NOT_TRIED
+        assert bool(result.inconclusive_reason) == (error in LIBRARY_ERRORS)
+
+
 def test_a_reordered_pipeline_is_shown_even_if_another_failure_comes_first() -> None:
     summary = with_second_failure("the pipeline was reordered") | {"has_wrong_order": True}
     result = results.judge(Outcome(1, Path(), [], summary), "", has_members=False)
