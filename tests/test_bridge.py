@@ -55,7 +55,7 @@ WAIT = "\t\tif <-call.Done; call.Error != nil {"
 TIMED_WAIT = 'select { case <-call.Done: case <-time.After(8 * time.Second): return nil, fmt.Errorf("timeout") }\nif call.Error != nil {'
 LIBRARY_TIMES_OUT = [("kv/client.go", WAIT, TIMED_WAIT)]
 STORE = "store.records[request.Key] = request.Value"
-# The contract has longer keys than the load, so only the load meets this bug.
+# Only keys of up to 4 bytes lose updates. The contract's keys are longer, so the contract passes.
 SERVER_IGNORES_UPDATES = [(SERVER, STORE, f"if len(request.Key) > 4 || store.records[request.Key] == nil {{ {STORE} }}")]
 SERVER_PUTS_LAST = [(SERVER, STORE, f"defer func(request kv.Request) {{ {STORE} }}(request)")]
 
@@ -189,7 +189,7 @@ def test_neither_is_blamed_if_the_store_hangs_at_its_first_request(tmp_path: Pat
     assert "kvsserver-node" in result.text
 
 
-def test_a_store_that_refuses_to_read_one_record_is_no_failed_bridge(real: Launcher, tmp_path: Path) -> None:
+def test_the_bridge_is_not_blamed_if_the_store_refuses_to_read_one_record(real: Launcher, tmp_path: Path) -> None:
     get = "value, found := store.records[request.Key]\n"
     refuses = [(SERVER, get, f'{get}if found && request.Key == "77" {{ return net.ErrClosed }}\n')]
     load = ("--records", "100", "--operations", "4000", "--workload", "A", "--chooser", "uniform", "--batch-size", "1", "--audit")

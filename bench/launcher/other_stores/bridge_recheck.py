@@ -36,9 +36,9 @@ def choose_client(summaries: Mapping[Node, Summary]) -> Node | None:
 
 
 def recheck(supervisor: Supervisor, shell: Shell, bridge: Program, summary: Summary, ready_secs: int) -> tuple[str, list[NodeFailed]]:
-    """Starts the new `bridge` in place of the old one, whose client has this summary.
+    """Replaces the old bridge with `bridge`, and tries the store through it. `summary` is that of the old bridge's client.
 
-    Returns the recheck's result, and a failure of the old bridge if its client has given up although the store serves the new one.
+    Returns the result and the failures. The old bridge has failed if its client has given up and the new bridge works.
     """
     with suppress(LaunchError):  # it has just ended
         supervisor.end(bridge.node, "KILL")

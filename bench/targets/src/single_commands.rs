@@ -84,13 +84,13 @@ impl MemberConnection {
     }
 
     /// # Errors
-    /// When the connection is of no more use.
+    /// When the connection has failed, and cannot be used again.
     pub async fn get(&mut self, key: &[u8]) -> Result<SingleAnswer, Fault> {
         self.0.answer(Operation::Get { key: key.into() }).await
     }
 
     /// # Errors
-    /// When the connection is of no more use.
+    /// When the connection has failed, and cannot be used again.
     #[doc(hidden)]
     pub async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<SingleAnswer, Fault> {
         let key = key.into();

@@ -1,4 +1,4 @@
-//! Tokio's current-thread runtime for openraft, with aligned timers: deadlines are rounded up to a few common times.
+//! Tokio's current-thread runtime for openraft, with aligned timers: heartbeats and openraft's deadlines fall on a few common times.
 //!
 //! Heartbeats, their answers and the followers' election timers all wake the thread. With common times a server with many idle
 //! groups wakes only a few times per heartbeat interval, whatever the number of groups.

@@ -62,7 +62,7 @@ pub(super) struct ResourceUse<'a> {
     /// Whether an open loop reached its rate.
     pub(super) has_offered_rate: bool,
     pub(super) shares_machines: bool,
-    /// Whether the run has bridges and `--colocate` on real nodes. A bridge then shares a machine only with its own node's programs.
+    /// Whether bridges run with `--colocate` on real nodes. A node's CPU then counts only that node's bridge.
     pub(super) is_colocated_with_bridges: bool,
     pub(super) nodes: &'a [NodeUsage],
     pub(super) busiest_server_thread: Option<f64>,
