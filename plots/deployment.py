@@ -245,7 +245,12 @@ def hardware(summary: Summary) -> str:
 
 
 def nodes_note(summary: Summary) -> str:
-    """Says which figures of `nodes` are a node's own."""
+    """Says which figures of `nodes` are a node's own, and which programs they leave out."""
+    bridges = " The bridges are not among these programs." if bridged_servers(summary) else ""
+    return _shared_machines_note(summary) + bridges
+
+
+def _shared_machines_note(summary: Summary) -> str:
     if scale(summary):
         return "The testbed's nodes share one real machine, so only their programs' CPU and memory are their own."
     if on_loopback(summary):

@@ -157,6 +157,7 @@ def test_a_bug_of_the_store_shows_through_its_bridge(changes: list[Change], word
     result = try_load("races", ["--store", example(tmp_path, changes)], 1, tmp_path / "logs", PROGRAMS, has_bridge=True)
     assert result.status == BUG and words in result.text, result
     assert "(bridge) failed" not in result.text
+    assert " at server " not in result.text, "only the bridge knows which server has answered"
     assert "The bridge of" not in " ".join(read_json(tmp_path / "logs/latest/summary.json")["reasons"])
 
 
@@ -252,6 +253,7 @@ def test_the_course_runs_through_bridges(shell: UserShell, tmp_path: Path) -> No
     assert {(run["clients"], run["flags"]["hosts"].count(",") + 1) for run in runs} == {(1, 1), (2, 2)}
     page = (shell.studies / "course/report.html").read_text()
     assert "2+2" in page and "rates and latencies include a bridge" in page
+    assert "The bridges are not among these programs" in page and "Hottest / mean" not in page
 
 
 @pytest.mark.deployments

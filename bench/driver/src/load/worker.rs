@@ -313,8 +313,11 @@ impl Worker {
         self.recorder.get()
     }
 
-    /// The number of the server that answers on this connection, for a history.
+    /// The number of the server that answers on this connection, for a history. A bridge does not tell which server it asked.
     pub(crate) fn member(&self, server: usize, link: usize) -> Option<u16> {
+        if self.has_bridge {
+            return None;
+        }
         match self.members_in_use.get(link) {
             Some(member) => member.number(),
             None => Some(server as u16),

@@ -141,7 +141,9 @@ def _splits(results: list[Result]) -> Table:
         setting = {"servers+clients": str(result.point["split"]), "with": _without(result.point, "split")}
         rows.append(setting | result.rates | result.latencies | result.checks)
         shown.append(setting | result.shown_rates | result.shown_latencies | result.checks)
-    return Table("Throughput by servers and clients", "Medians. Hottest / mean compares the servers' operations.", rows, shown)
+    has_server_loads = any(row["hottest / mean"] for row in rows)
+    note = "Medians. Hottest / mean compares the servers' operations." if has_server_loads else "Medians."
+    return Table("Throughput by servers and clients", note, rows, shown)
 
 
 def _peak(results: list[Result]) -> list[Table]:
