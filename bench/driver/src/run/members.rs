@@ -31,7 +31,10 @@ impl Run {
         };
         tokio::select! {
             chosen = choose => chosen.or_else(|fault| {
-                bail!("{target} cannot be measured: {fault}; look at the members' logs, and at the addresses that they got")
+                bail!(
+                    "{target} cannot be measured: {fault}; look at the members' logs, and at the addresses that they got. \
+                     Members with a protocol of their own need a bridge: see docs/bridges.md"
+                )
             }),
             () = self.signals.next() => bail!("interrupted before the run began"),
         }

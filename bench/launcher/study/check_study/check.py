@@ -162,6 +162,8 @@ class Check(Series):
             shutil.rmtree(outcome.files / DATA_DIR)
         if result.status == PASSED and load.remark:
             return replace(result, text=f"{result.text}; {load.remark}")
+        if result.inconclusive_reason:
+            return replace(result, text=f"{result.text}\nfiles: {outcome.files}")
         if result.status != BUG:
             return result
         self._runs_with_bugs.append(outcome)

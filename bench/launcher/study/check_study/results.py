@@ -23,6 +23,8 @@ PASSED, BUG, NOT_TRIED = "passed", "BUG", "not tried"
 FAILED_SHARE_MAX = 0.05
 # After a longer restart, the client may have given up before the store could answer.
 RESTART_SECS_MAX = 10
+# An outage this much shorter than its fault has still lasted throughout: the launcher needs time to begin and end the fault.
+OUTAGE_TOLERANCE_SECS = 0.1
 # The client and the store's runner begin the message about a broken rule with these words.
 BROKEN_RULE = "The store must "
 # The runner's words for a server that has not become ready in time.
@@ -36,6 +38,7 @@ ENDED = "the store ended"
 PORT_TAKEN = "address already in use"
 BRIDGE_OR_STORE = "operations have failed or got no answer, and the cause may be in the bridge or in the store: see above"
 BRIDGE_HINT = "the bug may be in the store, in its client library or in the bridge"
+MEMBER_IS_DOWN = "a member that this load killed was still down, and the store or its client library may be unable to work without it"
 # A store may free space before it ends. Then only the system's error in its own output shows the full disk.
 _FULL_DISK = re.compile(f"{STORE_DISK_FULL}|no space left on device", re.IGNORECASE)
 # The lines of a broken contract that show the store's reply.
@@ -109,7 +112,8 @@ def through_bridge(result: Result, outcome: Outcome, complaints: str) -> Result:
     breach = outcome.failure(CONTRACT)
     has_probe_failures = breach is not None and not _is_refusal(breach["message"], has_members=False)
     if result.status == BUG or has_probe_failures or (has_operation_failures and not is_full):
-        return replace(result, status=NOT_TRIED, inconclusive_reason=BRIDGE_OR_STORE)
+        text = f"{result.text}\n{MEMBER_IS_DOWN}" if _leaves_server_down(summary.get("events", ())) else result.text
+        return replace(result, status=NOT_TRIED, text=text, inconclusive_reason=BRIDGE_OR_STORE)
     return result
 
 
@@ -123,12 +127,16 @@ def _has_wrong_reply(outcome: Outcome) -> bool:
 def _is_blamed_by_recheck(summary: Summary, result: Result) -> bool:
     """Whether the store failed the recheck. That proves nothing while a server is down: the client library may need every server."""
     events = summary.get("events", ())
-    actions = [event["action"] for event in events]
-    if _missed_event(events) or _slow_restart(events) or actions.count("kill") > actions.count("restart"):
+    if _missed_event(events) or _slow_restart(events) or _leaves_server_down(events):
         return False
     recheck = summary.get("store", {}).get(RECHECK)
     # A full store refuses writes, but it answers gets.
     return recheck == READS_FAIL or (recheck == WRITES_FAIL and result.status == BUG)
+
+
+def _leaves_server_down(events: Sequence[dict[str, Any]]) -> bool:
+    last_actions = {it["server"]: it["action"] for it in events if it["took"] and it["action"] in ("kill", "restart")}
+    return "kill" in last_actions.values()
 
 
 def _of_contract_and_failures(outcome: Outcome, complaints: str, has_members: bool, may_fill: bool) -> Result:
@@ -308,6 +316,6 @@ def _outages(events: Sequence[dict[str, Any]]) -> list[str]:
         return []
     said = [f"longest outage {max(event['outage_secs'] for event in measured):.1f} s"]
     lasting = [event for event in measured if event["action"] in ("pause", "cut")]
-    if any(event["outage_secs"] >= event["end_secs"] - event["begin_secs"] for event in lasting):
+    if any(event["outage_secs"] + OUTAGE_TOLERANCE_SECS >= event["end_secs"] - event["begin_secs"] for event in lasting):
         said.append("no new leader served during a fault, so a deposed one may be untested")
     return said

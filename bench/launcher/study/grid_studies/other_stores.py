@@ -44,7 +44,10 @@ def fitted(study: Definition) -> Definition:
         raise UsageError(f"the study {study.kind} varies the placement, which a bridge decides itself: use sweep with other axes")
     varies_servers = any({"servers", "split"} & axes.keys() for axes in study.parts.values())
     if varies_servers and any(config.replication for config in others):
-        raise UsageError(f"the study {study.kind} varies the number of servers, so it takes no replicated store: use the single one")
+        raise UsageError(
+            f"the study {study.kind} varies the number of servers, so it takes no replicated store: "
+            "use knee, or sweep with other axes, such as batch-size=1,64,1024"
+        )
     if varies_servers and any(config.target for config in others):
         raise UsageError(f"the study {study.kind} varies the number of servers, so it must start them: use --store in place of --target")
     if all(config.store and config.store.uses("threads") for config in others):

@@ -334,6 +334,23 @@ def test_silence_behind_a_bridge_is_a_bug_only_if_a_new_bridge_meets_it_too(
     assert (result.status, bool(result.inconclusive_reason)) == (status, is_inconclusive)
 
 
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_a_failure_behind_a_bridge_mentions_a_killed_member_only_if_it_stayed_down(is_restarted: bool) -> None:
+    kill = restart(0) | {"action": "kill"}
+    outcome = Outcome(1, Path(), [], HAS_STOPPED | {"events": [kill, restart(1)] if is_restarted else [kill]})
+    result = results.through_bridge(results.judge(outcome, "", has_members=True), outcome, "")
+    assert result.inconclusive_reason
+    assert (results.MEMBER_IS_DOWN in result.text) != is_restarted
+
+
+@pytest.mark.parametrize(("outage_secs", "is_noted"), [(4.027, True), (4.004, True), (3.5, False)])
+def test_a_pass_notes_that_no_leader_served_during_a_pause(outage_secs: float, is_noted: bool) -> None:
+    pause = restart(4.006) | {"action": "pause", "outage_secs": outage_secs}
+    result = results.judge(Outcome(0, Path(), [], SOUND | {"events": [pause]}), "", has_members=True)
+    assert result.status == PASSED
+    assert ("no new leader served" in result.text) == is_noted
+
+
 FULL_BEHIND_BRIDGE = ("full", "the store is full", "StoreFull", "OOM", "ERR_NO_SPACE", "put: out of memory", "too many keys")
 LIBRARY_ERRORS = (
     "invalid memory address or nil pointer dereference",
