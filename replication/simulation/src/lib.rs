@@ -65,7 +65,7 @@ pub async fn stall(one_in: u64, longest: Duration) {
     }
 }
 
-/// From now on no thread of this world [stalls](stall), so that a test can measure how long requests take.
+/// From now on no thread of this world [stalls](stall), so that a test can check a bound that delays would break.
 pub fn end_stalls() {
     HAS_STALLS.set(false);
 }

@@ -126,6 +126,18 @@ fn has_learner(world: &SimCluster) -> bool {
 }
 
 async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
+    end_stalls();
+    stays_within(world, limit_bytes).await
+}
+
+/// Stalls delay what leaders know of free memory, and docs/guarantees.md allows a member to exceed its limit then.
+/// A leader that ignored the smallest server would allow twice its limit.
+async fn stays_near_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
+    stays_within(world, |machine| limit_bytes(machine) * 3 / 2).await
+}
+
+/// Fills and empties the store twice. No machine's records may take more than its `bytes_max`.
+async fn stays_within(world: &Rc<SimCluster>, bytes_max: fn(usize) -> u64) -> Result<(), String> {
     let full_servers = async || {
         sleep(SETTLE_TIME).await;
         let servers = world.servers().into_iter();
@@ -133,8 +145,6 @@ async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
             .map(|(_, server)| server.member.full_servers())
             .collect::<Vec<_>>()
     };
-    // Stalls delay what leaders know of free memory, and docs/guarantees.md allows a member to exceed its limit then.
-    end_stalls();
     world.found().await?;
     for round in 0..2 {
         if full_servers().await.iter().any(|full| !full.is_empty()) {
@@ -144,7 +154,7 @@ async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
         let full = full_servers().await;
         for (machine, server) in world.servers() {
             let bytes = server.member.engine().usage().memory_bytes;
-            if bytes > limit_bytes(machine) {
+            if bytes > bytes_max(machine) {
                 return Err(format!(
                     "machine {machine} exceeds its limit with {bytes} bytes"
                 ));
@@ -242,6 +252,17 @@ fn the_smallest_server_limits_the_puts_of_many_writers() {
     for seed in chosen(0..10) {
         assert_eq!(
             run(seed, None, stays_within_all_limits),
+            Ok(()),
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn stalls_let_a_member_exceed_its_limit_by_at_most_half() {
+    for seed in chosen(0..10) {
+        assert_eq!(
+            run(seed, None, stays_near_all_limits),
             Ok(()),
             "seed {seed}"
         );
