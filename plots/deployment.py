@@ -246,7 +246,7 @@ def hardware(summary: Summary) -> str:
 
 def nodes_note(summary: Summary) -> str:
     """Says which figures of `nodes` are a node's own, and which programs they leave out."""
-    bridges = " The bridges are not among these programs." if bridged_servers(summary) else ""
+    bridges = " The programs' CPU and memory exclude the bridges." if bridged_servers(summary) else ""
     return _shared_machines_note(summary) + bridges
 
 

@@ -130,8 +130,8 @@ async fn stays_within_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
     stays_within(world, limit_bytes).await
 }
 
-/// Stalls delay what leaders know of free memory, and docs/guarantees.md allows a member to exceed its limit then.
-/// A leader that ignored the smallest server would allow twice its limit.
+/// Stalls delay the announcements of free memory, and docs/guarantees.md allows a member to exceed its limit then.
+/// The factor of 1.5 is no promise. It lies below the 2 that a leader reaches if it ignores the smallest server.
 async fn stays_near_all_limits(world: &Rc<SimCluster>) -> Result<(), String> {
     stays_within(world, |machine| limit_bytes(machine) * 3 / 2).await
 }
@@ -156,7 +156,8 @@ async fn stays_within(world: &Rc<SimCluster>, bytes_max: fn(usize) -> u64) -> Re
             let bytes = server.member.engine().usage().memory_bytes;
             if bytes > bytes_max(machine) {
                 return Err(format!(
-                    "machine {machine} exceeds its limit with {bytes} bytes"
+                    "machine {machine} exceeds its limit with {bytes} bytes; the test allows {}",
+                    bytes_max(machine)
                 ));
             }
         }
@@ -259,7 +260,7 @@ fn the_smallest_server_limits_the_puts_of_many_writers() {
 }
 
 #[test]
-fn stalls_let_a_member_exceed_its_limit_by_at_most_half() {
+fn members_stay_near_their_limits_despite_stalls() {
     for seed in chosen(0..10) {
         assert_eq!(
             run(seed, None, stays_near_all_limits),
@@ -289,6 +290,12 @@ fn a_leader_refuses_puts_beyond_the_limit_of_a_dead_server() {
             "seed {seed}"
         );
     }
+}
+
+#[test]
+fn a_leader_that_ignores_other_servers_is_caught_despite_stalls() {
+    let outcome = run(0, Some(Mutant::OthersRoomIgnored), stays_near_all_limits);
+    assert!(outcome.is_err_and(|it| it.contains("exceeds its limit")));
 }
 
 #[test]

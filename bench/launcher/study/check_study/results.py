@@ -23,7 +23,7 @@ PASSED, BUG, NOT_TRIED = "passed", "BUG", "not tried"
 FAILED_SHARE_MAX = 0.05
 # After a longer restart, the client may have given up before the store could answer.
 RESTART_SECS_MAX = 10
-# An outage this much shorter than its fault has still lasted throughout: the launcher needs time to begin and end the fault.
+# An outage within this time of a fault's length covers the whole fault: the launcher needs time to begin and end a fault.
 OUTAGE_TOLERANCE_SECS = 0.1
 # The client and the store's runner begin the message about a broken rule with these words.
 BROKEN_RULE = "The store must "
@@ -38,7 +38,8 @@ ENDED = "the store ended"
 PORT_TAKEN = "address already in use"
 BRIDGE_OR_STORE = "operations have failed or got no answer, and the cause may be in the bridge or in the store: see above"
 BRIDGE_HINT = "the bug may be in the store, in its client library or in the bridge"
-MEMBER_IS_DOWN = "a member that this load killed was still down, and the store or its client library may be unable to work without it"
+SERVER_IS_DOWN = "a server that this load killed was still down, and the store or its client library may be unable to work without it"
+FULL_STORE_HINT = "if that error means that the store is full, let the bridge reply with the error 'store is full'"
 # A store may free space before it ends. Then only the system's error in its own output shows the full disk.
 _FULL_DISK = re.compile(f"{STORE_DISK_FULL}|no space left on device", re.IGNORECASE)
 # The lines of a broken contract that show the store's reply.
@@ -49,17 +50,17 @@ _ERROR_REPLIES = ("-", "SERVER_ERROR", "CLIENT_ERROR")
 _NO_REPLIES = ("the end of the connection", "nothing for ", "no connection")
 # The text of an error reply in the client's messages.
 _QUOTED_REPLY = re.compile(r'answers "([^"]*)')
-# With one of these words an error reply may mean that the store is full. That is enough to prevent an accusation.
+# With one of these words an error reply may mean that the store is full. That is enough to prevent the verdict BUG.
 _SHORTAGE = re.compile(r"full|\boom|memory|space|nospc|room|capacity|quota|limit|too many|max\w* ?(keys|records|entries|size)")
 # These phrases contain such a word, but say nothing about the store's size.
 _NO_SHORTAGE = re.compile(
     r"dataset in memory|(not |success)fully|unknown namespace|queue (is )?full"
     r"|(time|retry|rate) limit|too many (retries|attempts|clients|open|pending)"
 )
-# A bridge also passes on the errors of its library and system, such as "connection pool is full". Only these phrases mean the store.
+# A bridge also passes on its library's errors, such as "connection pool is full". So behind a bridge a full store needs these phrases.
 _FULL_STORE = re.compile(
-    r"(^|^err |: |\b(store|storage|database|db|cache|table|map|shard) ?(is )?)full\b"
-    r"|\boom\b|(out ?of|no|not enough) ?(memory|space|room)|nospc|(too many|max\w*) ?(keys|records|entries)"
+    r"(store|storage|database|server|memory|disk) ?(is )?full|(^|err ?|bridge: )(full$|oom\b)"
+    r"|out ?of ?memory|no ?space( left|$)|enospc|too many keys$"
 )
 
 
@@ -106,14 +107,19 @@ def through_bridge(result: Result, outcome: Outcome, complaints: str) -> Result:
     if _is_blamed_by_recheck(summary, result):
         return Result(BUG, f"{result.text}\n{complaints}\n{BRIDGE_HINT}", ends_check=not summary.get("events"))
     replies = _quoted_replies(" ".join(it["reason"] for it in summary.get("findings", ())))
-    # The flags omit the errors that the client gets while it searches for a member.
-    has_operation_failures = summary.get("has_error_replies") or summary.get("has_hang_ups") or any(map(_may_mean_full, replies))
     is_full = any(_FULL_STORE.search(reply) for reply in replies)
+    # `judge` has excused such a reply, even if it came only during the wait after a fault, and so is not in `has_error_replies`.
+    is_fullness_unclear = not is_full and any(map(_may_mean_full, replies))
+    has_operation_failures = summary.get("has_error_replies") or summary.get("has_hang_ups") or is_fullness_unclear
     breach = outcome.failure(CONTRACT)
     has_probe_failures = breach is not None and not _is_refusal(breach["message"], has_members=False)
     if result.status == BUG or has_probe_failures or (has_operation_failures and not is_full):
-        text = f"{result.text}\n{MEMBER_IS_DOWN}" if _leaves_server_down(summary.get("events", ())) else result.text
-        return replace(result, status=NOT_TRIED, text=text, inconclusive_reason=BRIDGE_OR_STORE)
+        lines = [result.text]
+        if _leaves_server_down(summary.get("events", ())):
+            lines.append(SERVER_IS_DOWN)
+        if is_fullness_unclear:
+            lines.append(FULL_STORE_HINT)
+        return replace(result, status=NOT_TRIED, text="\n".join(lines), inconclusive_reason=BRIDGE_OR_STORE)
     return result
 
 

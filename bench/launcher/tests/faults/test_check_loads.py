@@ -335,12 +335,12 @@ def test_silence_behind_a_bridge_is_a_bug_only_if_a_new_bridge_meets_it_too(
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
-def test_a_failure_behind_a_bridge_mentions_a_killed_member_only_if_it_stayed_down(is_restarted: bool) -> None:
+def test_a_failure_behind_a_bridge_mentions_a_killed_server_only_if_it_stayed_down(is_restarted: bool) -> None:
     kill = restart(0) | {"action": "kill"}
     outcome = Outcome(1, Path(), [], HAS_STOPPED | {"events": [kill, restart(1)] if is_restarted else [kill]})
     result = results.through_bridge(results.judge(outcome, "", has_members=True), outcome, "")
     assert result.inconclusive_reason
-    assert (results.MEMBER_IS_DOWN in result.text) != is_restarted
+    assert (results.SERVER_IS_DOWN in result.text) != is_restarted
 
 
 @pytest.mark.parametrize(("outage_secs", "is_noted"), [(4.027, True), (4.004, True), (3.5, False)])
@@ -351,7 +351,18 @@ def test_a_pass_notes_that_no_leader_served_during_a_pause(outage_secs: float, i
     assert ("no new leader served" in result.text) == is_noted
 
 
-FULL_BEHIND_BRIDGE = ("full", "the store is full", "StoreFull", "OOM", "ERR_NO_SPACE", "put: out of memory", "too many keys")
+FULL_BEHIND_BRIDGE = (
+    "full",
+    "store is full",
+    "kvstore is full",
+    "ErrFull",
+    "ErrStoreFull",
+    "ErrOOM",
+    "ERR_NO_SPACE",
+    "database or disk is full",
+    "put: out of memory",
+    "too many keys",
+)
 LIBRARY_ERRORS = (
     "invalid memory address or nil pointer dereference",
     "connection pool is full",
@@ -359,6 +370,9 @@ LIBRARY_ERRORS = (
     "no buffer space available",
     "can't find service Namespace.Get",
     "limit reached",
+    "pool: full",
+    "no space in the send buffer",
+    "too many keys in one batch",
 )
 
 
@@ -372,6 +386,7 @@ def test_errors_behind_a_bridge_prevent_a_pass_unless_they_say_that_the_store_is
         result = results.through_bridge(results.judge(outcome, "", has_members=True), outcome, "")
         assert result.status == NOT_TRIED
         assert bool(result.inconclusive_reason) == (error in LIBRARY_ERRORS)
+        assert (results.FULL_STORE_HINT in result.text) == (error in LIBRARY_ERRORS)
 
 
 def test_a_reordered_pipeline_is_shown_even_if_another_failure_comes_first() -> None:

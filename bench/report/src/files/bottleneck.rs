@@ -62,7 +62,7 @@ pub(super) struct ResourceUse<'a> {
     /// Whether an open loop reached its rate.
     pub(super) has_offered_rate: bool,
     pub(super) shares_machines: bool,
-    /// Whether bridges run with `--colocate` on real nodes. A node's CPU then counts only that node's bridge.
+    /// Whether bridges run with `--colocate` on real nodes. The bridges of other nodes then do not use a node's CPU.
     pub(super) is_colocated_with_bridges: bool,
     pub(super) nodes: &'a [NodeUsage],
     pub(super) busiest_server_thread: Option<f64>,

@@ -11,7 +11,7 @@ pub(super) struct BridgeCpu {
     pub(super) node: String,
     pub(super) user_cores: f64,
     pub(super) system_cores: f64,
-    /// CPU time per operation of the bridge's client; 0 if the client completed none.
+    /// The bridge's CPU time, divided by its client's operations; 0 if the client completed none.
     pub(super) cpu_ns_per_op: f64,
     pub(super) busiest_thread_cores: f64,
     pub(super) busiest_process_cores: f64,
