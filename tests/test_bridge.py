@@ -253,7 +253,7 @@ def test_the_course_runs_through_bridges(shell: UserShell, tmp_path: Path) -> No
     assert {(run["clients"], run["flags"]["hosts"].count(",") + 1) for run in runs} == {(1, 1), (2, 2)}
     page = (shell.studies / "course/report.html").read_text()
     assert "2+2" in page and "rates and latencies include a bridge" in page
-    assert "CPU and memory exclude the bridges" in page and "Hottest / mean" not in page
+    assert "Hottest / mean" not in page
 
 
 @pytest.mark.deployments

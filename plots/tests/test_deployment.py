@@ -147,6 +147,12 @@ def test_the_steps_to_the_record_are_a_table_and_a_picture(nodes: int, tmp_path:
         assert column(page, title, "of the record") == ["1.00", "1.00", "2.00", "2.00"]
 
 
+@pytest.mark.parametrize(("hosts", "has_bridges"), [("a:1,b:1", False), ("bridge://a:1,b:1", True)])
+def test_the_note_on_nodes_says_that_their_figures_exclude_bridges(hosts: str, has_bridges: bool) -> None:
+    run = summary(2, 2) | {"flags": {"hosts": hosts}}
+    assert ("exclude the bridges" in deployment.nodes_note(run)) == has_bridges
+
+
 @pytest.mark.full
 def test_a_course_report_has_the_peak_its_nodes_and_a_curve_for_each_split(tmp_path: Path) -> None:
     def run(flags: dict) -> dict:
