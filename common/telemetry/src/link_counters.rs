@@ -38,9 +38,11 @@ impl LinkCounters {
         for (name, traffic) in &interfaces {
             let before = self.last_sample.get(name).copied();
             let grown = traffic.since(before.unwrap_or_default());
-            self.all.add(grown);
-            if name != LOOPBACK {
-                self.without_loopback.add(grown);
+            if !is_stacked(name) {
+                self.all.add(grown);
+                if name != LOOPBACK {
+                    self.without_loopback.add(grown);
+                }
             }
             if let (Some(_), Some(elapsed)) = (before, elapsed) {
                 busiest_secs = busiest_secs.max(self.link_secs(name, grown, elapsed.as_secs_f64()));
@@ -75,6 +77,15 @@ fn busy_secs(bytes: u64, elapsed_secs: f64, speed: Option<f64>, shaped_rate: Opt
         return secs_at(speed);
     }
     secs_at(speed).max(secs_at(shaped_rate))
+}
+
+/// Whether an interface sends through others, as a VLAN, a bond or a bridge does. These others count the same bytes again.
+fn is_stacked(interface: &str) -> bool {
+    let entries = fs::read_dir(format!("/sys/class/net/{interface}"));
+    entries.is_ok_and(|entries| {
+        let mut names = entries.flatten().map(|entry| entry.file_name());
+        names.any(|name| name.as_encoded_bytes().starts_with(b"lower_"))
+    })
 }
 
 /// The speed of an interface in each direction in bytes a second, if the driver provides it.
