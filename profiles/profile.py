@@ -7,7 +7,8 @@ Wait until the startup command of every node has finished; its output is in `/lo
     ./run-cluster.sh
     ./run-study.sh course
 
-The study goes on if you log out. Copy the folder `/local/repository/studies/course` before the experiment expires.
+The study goes on if you log out. After a reboot, the same command resumes it.
+Copy the folder `/local/repository/studies/course` before the experiment expires.
 It has `report.html`, the charts as PDFs, and the data.
 """
 
@@ -21,7 +22,7 @@ NODES_MIN = 2
 # The addresses of the LAN, which setup.sh knows too.
 SUBNET = "10.10.1."
 NODES_MAX = 254
-IMAGE = "urn:publicid:IDN+emulab.net+image+emulab-ops//UBUNTU22-64-STD"
+IMAGE = "urn:publicid:IDN+emulab.net+image+emulab-ops//UBUNTU24-64-STD"
 SETUP = "sudo /local/repository/profiles/setup.sh"
 
 

@@ -4,20 +4,54 @@
 set -Eeuo pipefail
 
 checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+# CloudLab removes this directory at each boot, and clones the repository into it anew.
+portal_clone=/local/repository
+kept_clone=/local/batchkv
 log=/local/setup.log
 # As in profile.py.
 lan=10.10.1.0/24
-packages=(build-essential curl python3-venv python3-tomli iproute2 iptables)
+packages=(build-essential curl python3-venv iproute2 iptables)
 
 as_user() {
     sudo --set-home --user "$user" -- "$@"
+}
+
+# Moves the first boot's clone to a place that later boots leave alone, with all results, edits and builds that it will get.
+# CloudLab then removes only the link to it.
+keep_checkout() {
+    if [ "$checkout" != "$portal_clone" ] || [ -L "$portal_clone" ]; then return; fi
+    if [ -d "$kept_clone" ]; then
+        # The new clone is not deleted, because it may have results if this script runs late.
+        local unused
+        unused=$(mktemp --directory /local/unused-clone-XXXX)
+        mv --no-target-directory "$portal_clone" "$unused"
+        echo "setup.sh: $portal_clone has your files from before this boot. CloudLab's new clone is in $unused"
+    else
+        mv --no-target-directory "$portal_clone" "$kept_clone"
+    fi
+    ln --symbolic --relative "$kept_clone" "$portal_clone"
+}
+
+# ask_cloudlab COMMAND BEGINNING: prints the answer of geni-get. It exits with 0 even after an error, so only the beginning tells.
+ask_cloudlab() {
+    local answer attempt
+    for attempt in {1..5}; do
+        answer=$(timeout 60 geni-get "$1" | tr -d '\0') || true
+        if [[ $answer = "$2"* ]]; then
+            echo "$answer"
+            return
+        fi
+        echo "geni-get $1 gave no usable answer in attempt $attempt of 5" >&2
+        sleep "$attempt"
+    done
+    return 1
 }
 
 # All nodes get the same key from CloudLab. It has a file of its own, and ssh uses it only for the experiment's nodes.
 set_up_ssh() {
     local key=$home/.ssh/batchkv-experiment
     local private entry authorized
-    private=$(geni-get key)
+    private=$(ask_cloudlab key '-----BEGIN')
     as_user mkdir -p -m 700 "$home/.ssh"
     as_user sh -c 'umask 077 && cat >"$1"' sh "$key" <<<"$private"
     entry="from=\"$lan\" $(as_user ssh-keygen -y -f "$key")"
@@ -58,13 +92,15 @@ install_rust() {
         curl --proto '=https' --tlsv1.2 -sSf --retry 5 https://sh.rustup.rs |
             as_user sh -s -- -y --no-modify-path --default-toolchain "$tested" --profile minimal --component clippy,rustfmt
     fi
-    # Every login shell searches this directory, tcsh too.
-    ln -sf "$home"/.cargo/bin/{cargo,rustc,rustup} /usr/local/bin/
+    # Every login shell searches this directory, tcsh too. test.sh also needs clippy, rustfmt and rustdoc.
+    ln -sf "$home"/.cargo/bin/* /usr/local/bin/
 }
 
 set_up() {
     local urn
-    urn=$(geni-get user_urn)
+    # This step needs no server, so that no failure can expose the results to the next boot.
+    keep_checkout
+    urn=$(ask_cloudlab user_urn urn:)
     user=${urn##*+}
     home=$(getent passwd "$user" | cut -d: -f6)
     cd "$checkout"

@@ -10,8 +10,13 @@ from pathlib import Path
 import pytest
 from source_trees import copy_release, output_of
 
-# The inner steps of the two former study engines, by their modules in bench.launcher.study.
+# Inner steps of a run, by their modules in bench.launcher.
 GONE = {
+    "launch": "find_python",
+    "nodes": "TMCC DISCOVERY_SECS discover_cloudlab manifest_nodes tmcc_nodes",
+}
+# The inner steps of studies, by their modules in bench.launcher.study.
+GONE_OF_STUDIES = {
     "compare": "rounds probe measure measure_interleaved parse",
     "knee": "QUOTING_FLAGS RUNS_USUAL Start",
     "main": "study measure_and_conclude measure announce how_to_begin_anew conclude kept executor has_own_launcher "
@@ -21,6 +26,7 @@ GONE = {
     "overwrite": "REFUSAL WARNING",
     "runner": "T Execute STOPPED INTERRUPTED Manner Signals run_all with_digests with_busy_loops run_here "
     "run_elsewhere",
+    "store_nodes": "Machine",
     "store_run": "measure",
     "stores": "parse chosen common_flags",
     "turns_parser": "COLUMNS EXAMPLES TurnsParser",
@@ -93,7 +99,8 @@ def test_only_the_listed_names_are_gone(release: Path) -> None:
             path = f"{folder.replace('/', '.')}.{source.stem}"
             if names := public_names(source) - set(dir(import_module(path))):
                 missing[path] = names
-    assert missing == {f"bench.launcher.study.{module}": set(names.split()) for module, names in GONE.items()}
+    gone = GONE | {f"study.{module}": names for module, names in GONE_OF_STUDIES.items()}
+    assert missing == {f"bench.launcher.{module}": set(names.split()) for module, names in gone.items()}
 
 
 def test_a_script_prints_the_same_with_both_launchers(release: Path) -> None:

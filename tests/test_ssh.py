@@ -19,13 +19,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from cloudlab import emulab
 from support import BY_COUNT, CHECKOUT, PROGRAMS, RUN_SECS_MAX, SHORT, Launcher, programs_absent, wait_for_end
 
 from bench.launcher.faults.isolation import Isolation, isolated
 from bench.launcher.machines.preflight import claim, local_ports
 
 SSHD = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin")
-MANIFEST = CHECKOUT / "bench" / "launcher" / "tests" / "data" / "geni-get.json"
 PRIVILEGE_SEPARATION = Path("/run/sshd")
 # The default port for peers is 10,000 higher. That exceeds 65535 here, so each server takes any free port for its peers.
 # A new network namespace gives the ports 32768 to 60999 to outgoing connections, so the launcher's ssh cannot take this one.
@@ -202,7 +202,8 @@ def test_cloudlab_nodes_bind_what_their_names_resolve_to(
     there = nodes(4)
     stubs = tmp_path / "stubs"
     stubs.mkdir()
-    script(stubs / "geni-get", f"cat {MANIFEST}")
+    (stubs / "manifest").write_text(emulab.manifest(emulab.Topology.numbered(4)))
+    script(stubs / "geni-get", f"cat {stubs}/manifest")
     config = "".join(
         f"Host node{index}\n  HostName 127.0.0.1\n  Port {port}\n"
         for index, port in enumerate(there.ports)

@@ -18,7 +18,7 @@ defaults:
 jobs:
   quick:
     runs-on: ubuntu-24.04
-    # CloudLab's system. It has the oldest Python that we support, and the wheel must not need a newer C library.
+    # This system has the oldest Python that we support, and the wheel must not need a newer C library.
     container:
       image: ubuntu:22.04
       # The tests wait for the end of processes whose parents have ended.

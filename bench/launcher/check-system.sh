@@ -12,7 +12,7 @@ sys.exit(sys.version_info < (3, 10) if hasattr(os, 'sched_getaffinity') else $no
         exit 1
     fi
     if [ "$code" != 0 ]; then
-        echo "${0##*/}: python3 3.10 or newer is missing: sudo apt-get install python3 python3-venv" >&2
+        echo "${0##*/}: python3 3.10 or newer is missing: sudo apt-get update && sudo apt-get install -y python3 python3-venv" >&2
         exit 1
     fi
 }

@@ -71,7 +71,7 @@ class ClientSeries:
         files.mkdir(parents=True, exist_ok=True)
         _client, *common = shlex.split(self.command)
         machines = checked(programs, store.members)
-        advised = store_forms.first(store_forms.choices(store, preflight.cores(machines.client.shell), ()))
+        advised = store_forms.first(store_forms.choices(store, preflight.cores(machines.client), ()))
         with servers.started(store, advised, machines, files) as server:
             figures = {}
             for at, (load, flags) in enumerate(self.loads.items(), start=1):

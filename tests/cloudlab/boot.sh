@@ -1,43 +1,24 @@
-#!/usr/bin/env bash
-# boot.sh NAME DIRECTORY...: the first process of a machine. It ends, and the machine with it, when its input ends.
-# The machine sees the root file system through an overlay in memory, and the named directories read-only.
+# shellcheck shell=bash
+# The first process of a machine, whose host name is $1. All processes of the machine end when this script's input ends.
 set -euo pipefail
 if [ $$ != 1 ]; then
     echo 'boot.sh: machine.py starts this script, in namespaces of its own' >&2
     exit 2
 fi
+mount -t proc proc /proc
+mount -t sysfs -o ro sysfs /sys
 hostname "$1"
-shift
 
-mount -t tmpfs tmpfs /run
-mkdir -m 755 /run/{upper,work,root}
-mount -t overlay -o lowerdir=/,upperdir=/run/upper,workdir=/run/work overlay /run/root
-cd /run/root
-for directory in root home users local tmp run dev usr/local/etc etc/sudoers.d etc/ssh/ssh_config.d; do
-    mkdir -p "$directory"
-    mount -t tmpfs -o mode=755 tmpfs "$directory"
-done
-chmod 1777 tmp
-for directory in "$@"; do
-    mkdir -p ".$directory"
-    mount --bind -o ro "$directory" ".$directory"
-done
-
-cp -a /dev/{null,zero,random,urandom,tty,fd,stdin,stdout,stderr} dev/
-mkdir dev/pts run/sshd
-mkdir -m 1777 dev/shm
-mount -t devpts -o newinstance,ptmxmode=666,gid=5,mode=620 devpts dev/pts
-ln -s pts/ptmx dev/ptmx
-mount -t sysfs -o ro sysfs sys
-mount -t proc proc proc
+# Ubuntu empties /tmp at each boot. A directory of the tests may be mounted in it.
+find /tmp -xdev -mindepth 1 -delete 2>/dev/null || true
+mount -t tmpfs -o mode=755 tmpfs /run
+mkdir /run/sshd
+mount -t tmpfs tmpfs /dev/shm
+mount -t devpts -o newinstance,ptmxmode=666,gid=5,mode=620 devpts /dev/pts
 # The programs tell machines apart by this id.
-cat proc/sys/kernel/random/uuid >run/boot_id
-mount --bind run/boot_id proc/sys/kernel/random/boot_id
+cat /proc/sys/kernel/random/uuid >/run/boot_id
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
 
-mkdir run/outside
-pivot_root . run/outside
-umount --lazy /run/outside
-sed -i 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf
 ip link set lo up
 echo up
 # While bash waits, it also reaps the processes whose parents have ended.

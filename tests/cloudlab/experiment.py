@@ -1,42 +1,44 @@
-"""An experiment as CloudLab hands it over: nodes on a LAN, each with sshd, a clone and a user whose shell is tcsh."""
+"""An experiment as CloudLab hands it over: nodes with sshd on a control network and on their LANs, and a user with a laptop."""
 
 from __future__ import annotations
 
-import io
-import json
 import os
-import shlex
-import shutil
 import subprocess
-import sys
-import tarfile
+import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 from own_machine import missing, until
-from support import CHECKOUT
+from source_trees import commit_all, copy_checkout, output_of
 
+from cloudlab import emulab, image
+from cloudlab.emulab import REPOSITORY, STARTUP_USER, USER, Topology
+from cloudlab.image import HOME, STATE
 from cloudlab.login import Login
 from cloudlab.machine import ENVIRONMENT, Machine
 
-USER = "student"
-HOME = f"/users/{USER}"
-REPOSITORY = "/local/repository"
-# The startup command of the profile.
+# On each node, in place of the repository's URL.
+URL = f"{STATE}/batchkv.bundle"
+# The startup command of our profile.
 SETUP = f"sudo {REPOSITORY}/profiles/setup.sh"
-# The parts of the checkout that runs need.
-CLONED = ("Cargo.toml", "run-cluster.sh", "run-study.sh", "bench/__init__.py", "bench/launcher", "plots", "profiles", "tests/cloudlab")
-PACKAGES = {"sshd": "openssh-server", "ssh": "openssh-client", "tcsh": "tcsh", "sudo": "sudo", "ip": "iproute2", "pgrep": "procps"}
+PACKAGES = {
+    "sshd": "openssh-server", "ssh": "openssh-client", "tcsh": "tcsh", "sudo": "sudo", "ip": "iproute2", "pgrep": "procps", "git": "git",
+}  # fmt: skip
 # The default key exchange takes ten times the CPU time.
-SSHD_CONFIG = """\
-HostKey /run/host_key
+SSHD_CONFIG = f"""\
+HostKey {STATE}/host_key
 PasswordAuthentication no
 KbdInteractiveAuthentication no
 KexAlgorithms curve25519-sha256
 Subsystem sftp internal-sftp
 """
+LAPTOP_ADDRESS = "203.0.113.1"
+# A real node has a public address, but batchkv counts the control network's range for documentation as private.
+# So each node also has this retired address (RFC 7526), on a device that is connected to nothing.
+PUBLIC_ADDRESS = "192.88.99.1"
 
 
 def why_not() -> str | None:
@@ -47,111 +49,120 @@ def why_not() -> str | None:
 
 
 @dataclass(frozen=True)
+class Settings:
+    topology: Topology
+    programs: Path  # a build on a node yields the programs of this directory
+    has_profile: bool = False  # with ours; or else the profile has neither a repository nor startup commands, like small-lan
+    shell: str = "bash"  # CloudLab's default; a user can also choose tcsh, zsh or sh (Emulab's sql/database-create.sql)
+    link_mbit: int | None = None
+
+
+@dataclass(frozen=True)
 class Experiment:
-    laptop: Machine  # has the user's private key, and also the LAN's switch
+    settings: Settings
+    laptop: Machine  # has the user's private key, and also the switches of all networks
     nodes: list[Machine]
 
-    def run_profile(self) -> None:
-        """Runs the profile's startup command, as CloudLab does at each boot."""
-        for node in self.nodes:
-            node.run(f"runuser -u geniuser -- {SETUP}")
+    def boot(self, node: Machine) -> None:
+        """The network and sshd come first, and then the startup commands (Emulab's clientside/tmcc/common/runstartup)."""
+        topology = self.settings.topology
+        self._connect(node, "eno1", "control", topology.control_address(node.name))
+        for port in topology.ports_of(node.name):
+            self._connect(node, port.device, f"lan{list(topology.lans).index(port.lan)}", port.address, self.settings.link_mbit)
+        node.run(f"ip link add public type bridge; ip address add {PUBLIC_ADDRESS}/32 dev public")
+        node.run(f"/usr/sbin/sshd -f {STATE}/sshd_config -E /run/sshd.log")
+        until(lambda: node.succeeds("test -s /run/sshd.pid"), f"the sshd of {node.name}")
+        if self.settings.has_profile:
+            script = emulab.startup_script([emulab.portal_command(URL), SETUP])
+            node.run(f"cd /; runuser -u {STARTUP_USER} sh || ! cat /var/tmp/startup-*.txt", script.encode())
 
-    def prepare_by_hand(self) -> None:
-        """Does what a user of another profile does: takes a clone, and follows the launcher's advice to install Rust."""
-        self.nodes[0].run(f"chown -R {USER}: {REPOSITORY}; curl https://sh.rustup.rs | runuser -u {USER} -- sh")
+    def reboot(self, node: Machine, is_orderly: bool = False) -> None:
+        """Without an orderly shutdown, the other nodes hear nothing about the end of their connections."""
+        if is_orderly:
+            node.attempt(f"pkill -u {USER}")
+            until(lambda: not node.succeeds(f"pgrep -u {USER}"), f"the end of the user's processes on {node.name}")
+        node.run("for device in /sys/class/net/eno*; do ip link delete ${device##*/}; done")
+        node.reset()
+        self.boot(node)
+
+    def _connect(self, node: Machine, device: str, switch: str, address: str, link_mbit: int | None = None) -> None:
+        end = f"{switch}-{self.nodes.index(node)}"
+        # The other nodes remember the MAC address across this node's boots.
+        mac = bytes.fromhex(emulab.mac_address(address)).hex(":")
+        cable = f"ip link add {end} up master {switch} type veth peer name {device} address {mac} netns {node.pid}"
+        # Only the laptop's network is entered, because its own processes cannot see the node's.
+        subprocess.run(["nsenter", "--target", str(self.laptop.pid), "--net", *cable.split()], env=ENVIRONMENT, check=True)
+        node.run(f"ip address add {address}/24 dev {device}; ip link set {device} up")
+        if link_mbit:
+            for machine, name in ((node, device), (self.laptop, end)):
+                machine.run(f"tc qdisc add dev {name} root tbf rate {link_mbit}mbit burst 128kb latency 100ms")
+
+    @property
+    def login_address(self) -> str:
+        """USER@HOST of the first node."""
+        return f"{USER}@{emulab.host_name(self.nodes[0].name)}"
 
     def login_command(self, forwards_agent: bool) -> list[str]:
         forward = "-A" if forwards_agent else "-a"
-        return self.laptop.command(f"exec ssh-agent sh -c 'ssh-add -q && exec ssh -tt {forward} {USER}@node0'")
+        return self.laptop.command(f"exec ssh-agent sh -c 'ssh-add -q && exec ssh -tt {forward} {self.login_address}'")
 
     def log_in(self, forwards_agent: bool) -> Login:
-        """A terminal on node0, in the checkout."""
-        login = Login(self.login_command(forwards_agent))
-        login.run(f"cd {REPOSITORY}")
-        return login
-
-    def has_study(self) -> bool:
-        """Whether run-study.sh is running."""
-        return self.nodes[0].succeeds(f"pgrep -u {USER} -f bench.launcher.study")
-
-    def copy_results(self, target: Path) -> None:
-        """Copies the logs and studies of node0 out of the stand-in."""
-        for name in ("logs", "studies"):
-            source = Path(f"/proc/{self.nodes[0].pid}/root{REPOSITORY}/{name}")
-            if source.is_dir():
-                shutil.copytree(source, target / name, symlinks=True)
+        """A terminal on the first node, in the user's home."""
+        return Login(self.login_command(forwards_agent))
 
 
 @contextmanager
-def started(count: int, programs: Path, link_mbit: int | None = None) -> Iterator[Experiment]:
-    """An experiment before its startup command. A build there yields the programs of this directory."""
-    programs = programs.resolve()
-    # The nodes use this Python and its packages, because they cannot download any.
-    pythons = [Path(prefix) for prefix in (sys.base_prefix, sys.prefix) if not Path(prefix).is_relative_to("/usr")]
-    addresses = {"laptop": "10.10.1.254"} | {f"node{index}": f"10.10.1.{index + 1}" for index in range(count)}
-    hosts = "127.0.0.1 localhost\n" + "".join(f"{address} {name}\n" for name, address in addresses.items())
+def started(settings: Settings) -> Iterator[Experiment]:
+    """An experiment whose startup commands have finished."""
+    topology = settings.topology
+    programs = settings.programs.resolve()
     with ExitStack() as stack:
-        laptop, *nodes = (stack.enter_context(closing(Machine(name, [*pythons, programs]))) for name in addresses)
-        laptop.write("/etc/hosts", hosts)
-        laptop.write("/root/.ssh/config", "StrictHostKeyChecking accept-new\n")
-        laptop.run(f"ip link add lan up type bridge; ip address add {addresses['laptop']}/24 dev lan")
-        public_key = laptop.run("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/id_ed25519.pub")
-        files = {"/etc/hosts": hosts, f"{HOME}/.ssh/authorized_keys": public_key} | _geni_answers(laptop, nodes)
-        clone = _archive()
+        shared = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="batchkv-nfs-")))
+        shared.chmod(0o755)
+
+        def new_machine(name: str, host_name: str) -> Machine:
+            return stack.enter_context(closing(Machine(name, host_name, shared, [*image.PYTHONS, programs])))
+
+        laptop = new_machine("laptop", "laptop")
+        nodes = [new_machine(name, emulab.host_name(name)) for name in topology.nodes]
+        experiment = Experiment(settings, laptop, nodes)
+        public_key = _prepare_laptop(laptop, topology)
+        # One key for the experiment, without a passphrase (Emulab's apt/create_instance.in).
+        experiment_key = laptop.run("ssh-keygen -q -t rsa -b 2048 -m PEM -N '' -f /run/key; cat /run/key")
         for node in nodes:
-            for path, text in files.items():
-                node.write(path, text)
-            _connect(node, laptop, addresses[node.name], link_mbit)
-            _install(node, clone, programs)
-        yield Experiment(laptop, nodes)
+            image.install(node, programs, settings.shell)
+            answers = emulab.geni_answers(topology, node.name, public_key, experiment_key)
+            files = {f"{STATE}/geni/{command}": answer for command, answer in answers.items()} | {
+                f"{STATE}/tmcc/hostnames": emulab.tmcc_hostnames(topology, node.name),
+                f"{STATE}/sshd_config": SSHD_CONFIG,
+                "/etc/hosts": emulab.etc_hosts(topology, node.name),
+                # Emulab writes no other file of ssh (clientside/tmcc/common/config/rc.accounts).
+                f"{HOME}/.ssh/authorized_keys": public_key,
+                URL: _repository(),
+            }
+            for path, content in files.items():
+                node.write(path, content)
+            node.run(f"chown -R {USER}: {HOME}")
+            experiment.boot(node)
+        yield experiment
 
 
-def _geni_answers(laptop: Machine, nodes: list[Machine]) -> dict[str, str]:
-    elements = "".join(f'<node client_id="{node.name}"/>' for node in nodes)
-    return {
-        "/etc/geni/-a": json.dumps({"manifest": f"<rspec>{elements}</rspec>"}),
-        "/etc/geni/user_urn": f"urn:publicid:IDN+emulab.net+user+{USER}\n",
-        "/etc/geni/key": laptop.run("ssh-keygen -q -t rsa -b 2048 -m PEM -N '' -f /run/key; cat /run/key"),
-    }
+def _prepare_laptop(laptop: Machine, topology: Topology) -> str:
+    """Returns the user's public key."""
+    names = "".join(f"{topology.control_address(node)} {emulab.host_name(node)}\n" for node in topology.nodes)
+    laptop.write("/etc/hosts", f"127.0.0.1 localhost\n{names}")
+    laptop.write("/root/.ssh/config", "StrictHostKeyChecking accept-new\n")
+    for switch in ("control", *(f"lan{index}" for index in range(len(topology.lans)))):
+        laptop.run(f"ip link add {switch} up type bridge")
+    laptop.run(f"ip address add {LAPTOP_ADDRESS}/24 dev control")
+    return laptop.run("ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519; cat ~/.ssh/id_ed25519.pub")
 
 
-def _archive() -> bytes:
-    content = io.BytesIO()
-    with tarfile.open(fileobj=content, mode="w") as archive:
-        for name in CLONED:
-            archive.add(CHECKOUT / name, name, filter=lambda member: None if "__pycache__" in member.name else member)
-    return content.getvalue()
-
-
-def _connect(node: Machine, switch: Machine, address: str, link_mbit: int | None) -> None:
-    cable = f"ip link add {node.name} up master lan type veth peer name eth1 netns {node.pid}"
-    # Only the switch's network is entered, because its own processes cannot see the node's.
-    subprocess.run(["nsenter", "--target", str(switch.pid), "--net", *cable.split()], env=ENVIRONMENT, check=True)
-    node.run(f"ip address add {address}/24 dev eth1; ip link set eth1 up")
-    if link_mbit:
-        for machine, device in ((node, "eth1"), (switch, node.name)):
-            machine.run(f"tc qdisc add dev {device} root tbf rate {link_mbit}mbit burst 128kb latency 100ms")
-
-
-def _install(node: Machine, clone: bytes, programs: Path) -> None:
-    node.write("/etc/sudoers.d/cloudlab", f"{USER},geniuser ALL=(ALL) NOPASSWD: ALL\n")
-    node.write("/run/sshd_config", SSHD_CONFIG)
-    script = f"""
-        # This machine's own users may have the same names.
-        sed -i -E '/^({USER}|geniuser):/d' /etc/passwd /etc/shadow /etc/group /etc/gshadow
-        useradd --no-log-init geniuser
-        useradd --no-log-init --home-dir {HOME} --shell /usr/bin/tcsh --password '*' {USER}
-        chown -R {USER}: {HOME}
-        mkdir {REPOSITORY}
-        tar -C {REPOSITORY} -xf -
-        chown -R geniuser: {REPOSITORY}
-        ln -s {shlex.quote(sys.prefix)} {REPOSITORY}/.venv
-        ln -s {shlex.quote(str(programs))} /run/programs
-        ln -sf {shlex.quote(os.path.realpath(sys.executable))} /usr/local/bin/python3
-        rm -f /usr/local/bin/cargo /usr/bin/cargo
-        install {REPOSITORY}/tests/cloudlab/programs/{{geni-get,apt-get,dpkg-query,curl}} /usr/local/bin/
-        ssh-keygen -q -t ed25519 -N '' -f /run/host_key
-        /usr/sbin/sshd -f /run/sshd_config -E /run/sshd.log
-    """
-    node.run(script, clone)
-    until(lambda: node.succeeds("test -s /run/sshd.pid"), f"the sshd of {node.name}")
+@cache
+def _repository() -> bytes:
+    """A bundle of git with one commit: the checkout with its uncommitted changes."""
+    with tempfile.TemporaryDirectory() as directory:
+        tree = copy_checkout(Path(directory))
+        commit_all(tree)
+        output_of("git", "bundle", "create", "bundle", "HEAD", "--branches", cwd=tree)
+        return (tree / "bundle").read_bytes()

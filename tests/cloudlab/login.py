@@ -15,7 +15,8 @@ class Login:
         """`command` starts an ssh with a terminal."""
         self._ssh = subprocess.Popen(command, bufsize=0, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         self._unread = ""
-        self.run("unset edit; stty -echo; set prompt=''")
+        # Each of bash and tcsh ignores the other's way to remove the prompt.
+        self.run("unset edit; stty -echo; set prompt=''; unset PS1")
 
     def type(self, line: str) -> None:
         self._ssh.stdin.write(f"{line}\n".encode())
@@ -32,10 +33,15 @@ class Login:
 
     def run(self, line: str, code: int = 0) -> str:
         """Types a command, waits for its end, and returns its output."""
-        self.type(f"{line}; echo exit-code=$status")
+        self.type(f"{line}; echo exit-code=$?")
         output, _, ended = self.read_until(r"exit-code=\d+\n").rpartition("exit-code=")
         assert int(ended) == code, f"{line}: exit code {ended}{output}"
         return output
+
+    def abandon(self) -> None:
+        """Ends the ssh of a node that has gone."""
+        self._ssh.kill()
+        self._ssh.communicate(timeout=RUN_SECS_MAX)
 
     def log_out(self) -> None:
         self._ssh.communicate(b"logout\n", timeout=RUN_SECS_MAX)

@@ -107,6 +107,11 @@ class Config:
         return self.store.replication if self.store else None
 
     @property
+    def needs_build(self) -> bool:
+        """Whether the run uses the launcher's own programs, and not those of --bin-dir or of a cluster's image."""
+        return not (self.bin_dir or self.kubernetes)
+
+    @property
     def has_namespaces(self) -> bool:
         """Whether the nodes are network namespaces of this machine."""
         return self.isolate or self.testbed is not None

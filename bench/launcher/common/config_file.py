@@ -16,6 +16,7 @@ from typing import Any
 
 from bench.launcher.common import installation, text_file
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.system_packages import install_command
 
 # Keys whose flags have another name.
 TYPED = {"events": "event"}
@@ -44,7 +45,7 @@ def load(flag: str, path: Path) -> dict[str, Any]:
         try:
             import tomli as tomllib
         except ImportError:
-            raise UsageError(f"{flag} {path} needs Python 3.11, or: sudo apt-get install python3-tomli") from None
+            raise UsageError(f"{flag} {path} needs Python 3.11, or: {install_command('python3-tomli')}") from None
     try:
         return tomllib.loads(text_file.read(path))
     except (OSError, ValueError) as error:

@@ -77,6 +77,11 @@ class Deployment(ABC):
         """Whether the run needs none of the server's optional parts, as far as its kind shows."""
         return True
 
+    @property
+    def system_program_names(self) -> tuple[str, ...]:
+        """The names of the program that the user must have installed on each server's node; any one suffices."""
+        return ()
+
     def assign_flags(self, programs: Path, servers: int, clients: int) -> Config:
         """Gives each flag to the program that takes it. Raises a UsageError with the program's own objection."""
         config = self.config

@@ -65,6 +65,10 @@ class DescribedStore(Deployment):
     def fits_minimal_build(self) -> bool:
         return SERVER_BINARY not in self.store.files
 
+    @property
+    def system_program_names(self) -> tuple[str, ...]:
+        return self.store.system_program_names
+
     def assign_flags(self, programs: Path, servers: int, clients: int) -> Config:
         takes_memory = queries.takes(programs / CLIENT_BINARY, (STORE_MEMORY, "1"))
         return replace(super().assign_flags(programs, servers, clients), takes_store_memory=takes_memory)

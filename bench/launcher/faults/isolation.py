@@ -21,6 +21,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.system_packages import install_command
 from bench.launcher.faults import user_namespace
 from bench.launcher.faults.root_shell import RootShell
 from bench.launcher.machines.site import Site
@@ -64,7 +65,7 @@ def check(flag: str = "--isolate") -> None:
         return
     for tool in ("ip", "tc"):
         if shutil.which(tool) is None:
-            raise UsageError(f"{flag} needs {tool}: sudo apt-get install iproute2")
+            raise UsageError(f"{flag} needs {tool}: {install_command('iproute2')}")
 
 
 class Isolation:

@@ -20,6 +20,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 
 from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.system_packages import install_command
 from bench.launcher.faults.connections import Connections, Flow, listening_ports
 from bench.launcher.faults.events import Event, Link
 from bench.launcher.faults.isolation import BURST_BYTES, bucket, has_sent
@@ -39,7 +40,8 @@ def check(shells: list[Shell]) -> None:
             shell.run(scripts.check_network())
         except LaunchError as error:
             needed = "links are changed with iptables and iproute2, as root or by sudo without a password"
-            raise UsageError(f"{error}; {needed}") from None
+            cure = f"To install them on that node: {install_command('iptables', 'iproute2')}"
+            raise UsageError(f"{error}; {needed}\n{cure}") from None
 
     on_all(shells, ask)
 

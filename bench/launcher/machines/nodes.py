@@ -1,22 +1,14 @@
-"""Decides which machines a run uses, and the role of each."""
+"""The machines of a run, their hosts file, and the role of each."""
 
 from __future__ import annotations
 
-import json
 import re
-import shutil
-import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cache
 from pathlib import Path
-from xml.etree import ElementTree
 
 from bench.launcher.common import text_file
-from bench.launcher.common.errors import LaunchError, UsageError, reason
-
-TMCC = Path("/usr/local/etc/emulab/tmcc")
-DISCOVERY_SECS = 20
+from bench.launcher.common.errors import UsageError
 
 
 @dataclass(frozen=True)
@@ -106,100 +98,6 @@ def _parse_host(words: list[str], place: str) -> Host:
     if data_address and not _ADDRESS.fullmatch(data_address):
         raise UsageError(f"{place}: {data_address!r} is not a host name or address")
     return Host(match["name"].strip("[]"), match["user"], port, data_address and data_address.strip("[]"))
-
-
-def discover_cloudlab(tmcc: Path = TMCC) -> list[Host]:
-    """The nodes of the CloudLab experiment that this machine belongs to; empty on other machines.
-
-    Only names of the form nodeK are used: they resolve to the experiment's own network. Other names of the manifest
-    may lead to the public control network.
-
-    Raises a LaunchError if the machine has CloudLab's programs, but none of them answers.
-    """
-    failures = []
-    for name, argument, parse in (("geni-get", "-a", manifest_nodes), (str(tmcc), "hostnames", tmcc_nodes)):
-        if program := shutil.which(name):
-            try:
-                return [Host(node) for node in parse(_output(program, argument))]
-            except _NoAnswer as failure:
-                failures.append(f"`{name} {argument}` failed: {failure}")
-    if failures:
-        raise LaunchError(
-            f"the nodes of this CloudLab experiment are unknown, because {'; '.join(failures)}\n"
-            "Try again, name the nodes in a --hosts-file, or run on this machine alone with --local."
-        )
-    return []
-
-
-class _NoAnswer(Exception):
-    """A program of CloudLab failed; the text is the reason."""
-
-
-@cache
-def _output(program: str, argument: str) -> str:
-    """Cached, so that the later runs of a study do not depend on CloudLab's servers."""
-    try:
-        done = subprocess.run(
-            [program, argument], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=DISCOVERY_SECS, check=False
-        )
-    except OSError as error:
-        raise _NoAnswer(reason(error)) from None
-    except subprocess.TimeoutExpired:
-        raise _NoAnswer(f"no answer within {DISCOVERY_SECS} s") from None
-    if done.returncode != 0 or not done.stdout.strip():
-        # The last line of a traceback has the cause.
-        last_line = (done.stderr.strip() or done.stdout.strip()).rpartition("\n")[2]
-        raise _NoAnswer(last_line or f"no output, exit code {done.returncode}")
-    return done.stdout
-
-
-def tmcc_nodes(text: str) -> list[str]:
-    """The names nodeK in the output of `tmcc hostnames`, which has a line `NAME=node0-lan IP=...` for each interface."""
-    names = re.findall(r"^NAME=([^\s-]+)", text, re.MULTILINE)
-    if not names:
-        raise _NoAnswer("it printed no names")
-    return _numbered(list(dict.fromkeys(names)))
-
-
-def manifest_nodes(text: str) -> list[str]:
-    """The names nodeK in the output of `geni-get -a`: JSON that contains the manifest's XML."""
-    try:
-        manifest = _find_manifest(json.loads(text))
-        root = ElementTree.fromstring(manifest) if manifest else None
-    except (ValueError, ElementTree.ParseError) as error:
-        raise LaunchError(
-            f"`geni-get -a` printed a manifest that cannot be read ({error}); "
-            "use --hosts-file or --local"
-        ) from None
-    if root is None:
-        raise LaunchError("`geni-get -a` printed no manifest; use --hosts-file or --local")
-    names = [
-        element.get("client_id", "")
-        for element in root.iter()
-        if element.tag.rpartition("}")[2] == "node"
-    ]
-    return _numbered(names)
-
-
-def _numbered(names: list[str]) -> list[str]:
-    """The names of the form nodeK, in the order of their numbers."""
-    usable = [name for name in names if re.fullmatch(r"node\d+", name)]
-    if names and not usable:
-        raise LaunchError(
-            f"this experiment's nodes are called {', '.join(names)}, not node0, node1, …; "
-            "name them in a --hosts-file"
-        )
-    return sorted(usable, key=lambda name: int(name.removeprefix("node")))
-
-
-def _find_manifest(value: object) -> str | None:
-    if isinstance(value, str):
-        return value if "<rspec" in value else None
-    if isinstance(value, dict):
-        value = list(value.values())
-    if not isinstance(value, list):
-        return None
-    return next((found for child in value if (found := _find_manifest(child))), None)
 
 
 def assign_roles(

@@ -10,7 +10,8 @@ import socket
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.launcher.common.errors import LaunchError
+from bench.launcher.common import system_packages
+from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.machines import hardware, scripts, temp_directory
 from bench.launcher.machines.hardware import Hardware
 from bench.launcher.machines.nodes import Node
@@ -153,6 +154,25 @@ def memory_mib(shell: Shell) -> int:
 def open_files(shell: Shell) -> int:
     """The hard limit of a process on a node."""
     return int(scripts.parse_output(shell.run(scripts.ask_programs([("ulimit", "-Hn")])))[0])
+
+
+def has_program(shell: Shell, *names: str) -> bool:
+    """Whether a node has a program under one of its names."""
+    asked = [("sh", "-c", 'command -v "$0" || true', name) for name in names]
+    return any(path.strip() for path in scripts.parse_output(shell.run(scripts.ask_programs(asked))))
+
+
+def require_program(shell: Shell, *names: str) -> None:
+    """Raises a UsageError if the program is missing. The error shows PATH, which may differ from a login's."""
+    if has_program(shell, *names):
+        return
+    (path,) = scripts.parse_output(shell.run(scripts.ask_programs([("printenv", "PATH")])))
+    package = system_packages.OF_STORES.get(names[0])
+    command = f"\nTo install it on that node: {system_packages.install_command(package)}" if package else ""
+    raise UsageError(
+        f"{shell.node.label}: {' or '.join(names)} is not in the PATH that commands get there ({path.strip()}): "
+        f"install it, or link it into one of these directories{command}"
+    )
 
 
 def check_server_port(shell: Shell, address: str, port: int) -> None:

@@ -42,6 +42,8 @@ SUSPEND_SECS = 10
 KILL_AFTER_SECS = 15
 # A port that is silent for this long counts as free. WSL2's mirrored network and some firewalls never refuse a connection.
 PROBE_SECS = 1
+# The interval at which a node tests a study's connection.
+HEARTBEAT_SECS = 1
 # The exit code of `timeout` at its limit.
 TIMED_OUT = 124
 # bash's exit code for a file that it may not execute.
@@ -100,12 +102,17 @@ def unpack_store(directory: str) -> str:
 
 
 def await_end_of_input() -> str:
-    """Keeps a connection open for as long as the launcher holds its input."""
-    return _script("  cat >/dev/null")
+    """Keeps a connection open for as long as the launcher holds its input.
+
+    It prints empty lines as heartbeats. If the launcher's machine has rebooted, only data on the connection reveal that, and
+    sshd then ends all its sessions. Without them, a silent program would keep its port, and a cut link would stay cut, for hours.
+    """
+    # The exit code of `read` is above 128 after its timeout.
+    return _script(f"  while read -r -t {HEARTBEAT_SECS} || [ $? -gt 128 ]; do echo; done")
 
 
-# Executes a command as root.
-_AS_ROOT = 'as_root() { if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n "$@"; fi; }'
+# Executes a command as root. Emulab's sudo keeps the user's PATH, which may lack the directories of iptables and tc.
+_AS_ROOT = 'as_root() { local PATH=$PATH:/usr/sbin:/sbin; if [ "$(id -u)" = 0 ]; then "$@"; else sudo -n "$@"; fi; }'
 
 
 def keep(undo: Iterable[tuple[str, ...]]) -> str:

@@ -15,6 +15,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 
 from bench.launcher.common.errors import LaunchError, SshFailed
 from bench.launcher.common.signals import postponed
+from bench.launcher.common.system_packages import install_command
 from bench.launcher.common.terminal import note
 from bench.launcher.machines import scripts
 from bench.launcher.machines.nodes import Node
@@ -75,7 +76,7 @@ class _Master:
                 start_new_session=True,  # the clean-up after Ctrl-C still needs the connection
             )
         except FileNotFoundError:
-            raise LaunchError("ssh is missing: sudo apt-get install openssh-client") from None
+            raise LaunchError(f"ssh is missing: {install_command('openssh-client')}") from None
         self._login_output = b""
         self._has_answered = threading.Event()
         threading.Thread(target=self._run_script, daemon=True).start()

@@ -97,6 +97,7 @@ class Store:
             threads_max=THREADS_MAX.get(self.program),
             is_durable=self.program == "etcd",
             allows_stale_reads=bool(self.follower),
+            system_program_names=() if self.is_batchkv else self.programs,
         )
 
 

@@ -18,6 +18,7 @@ from pathlib import Path
 from bench.launcher.common import installation, status_line
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.sudo_user import as_owner_of
+from bench.launcher.common.system_packages import install_command
 from bench.launcher.common.terminal import note, run_shown
 from bench.launcher.programs.names import SERVER_BINARY
 
@@ -62,7 +63,7 @@ def missing_tools(cargo_version: str | None, has_compiler: bool, least_cargo: st
             f"there is no rustup, {RUSTUP}"
         )
     if not has_compiler:
-        missing.append("a C compiler (cc) is missing: sudo apt-get install build-essential")
+        missing.append(f"a C compiler (cc) is missing: {install_command('build-essential')}")
     return missing
 
 
@@ -70,8 +71,34 @@ def _version(text: str) -> tuple[int, ...]:
     return tuple(int(part) for part in text.split("."))
 
 
+def prepare(builds: bool, draws: bool, no_report_flag: str) -> None:
+    """Checks the tools for a build and for a report, and installs the report's packages. Call it before the first run.
+
+    Raises a LaunchError that names all missing tools at once.
+    """
+    if installation.IS_INSTALLED:
+        return
+    missing = _missing_build_tools() if builds else []
+    try:
+        if draws and not _has_requirements(VENV, PLOT_REQUIREMENTS):
+            _make_venv(VENV)
+            if not missing:
+                note(f"installing the Python packages for the report into {VENV}, once")
+                _install(PLOT_REQUIREMENTS, VENV)
+    except LaunchError as error:
+        missing += [str(error), f"Only the report needs that, and {no_report_flag} leaves the report out."]
+    if missing:
+        raise LaunchError("\n".join([*missing, "Install what is missing, and then repeat the command."]))
+
+
 def check_tools() -> None:
-    """Raises a LaunchError that names every missing tool. Puts rustup's cargo on PATH if the one there does not suffice."""
+    """Raises a LaunchError that names every tool that a build lacks."""
+    if missing := _missing_build_tools():
+        raise LaunchError("\n".join(missing))
+
+
+def _missing_build_tools() -> list[str]:
+    """Puts rustup's cargo on PATH if the one there does not suffice."""
     least = least_cargo_version((CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"))
     version = _cargo_version()
     if missing_tools(version, has_compiler=True, least_cargo=least):
@@ -80,8 +107,9 @@ def check_tools() -> None:
         os.environ["PATH"] = f"{cargo_home}/bin:{os.environ.get('PATH', os.defpath)}"
         version = _cargo_version()
     missing = missing_tools(version, shutil.which("cc") is not None, least)
-    if missing:
-        raise LaunchError("\n".join(missing))
+    if missing_tools(version, has_compiler=True, least_cargo=least) and not shutil.which("curl"):
+        missing.insert(0, f"curl, which downloads Rust, is missing: {install_command('curl')}")
+    return missing
 
 
 def _cargo_version() -> str | None:
@@ -165,24 +193,47 @@ def plot_python() -> Path:
 
 def ensure_venv(requirements: Path, venv: Path = VENV) -> Path:
     """The environment's Python, after installing the requirements if they are missing. A broken environment is made anew."""
-    python = venv / "bin" / "python"
-    stamp = venv / f"installed-{hashlib.sha256(requirements.read_bytes()).hexdigest()[:16]}"
-    fault = _run_quietly([str(python), "-I", "-c", VENV_CHECK])
-    is_usable = not fault
-    if is_usable and stamp.exists():
-        return python
-    if not is_usable and venv.is_symlink() and any(venv.glob("*")):
+    if not _has_requirements(venv, requirements):
+        _make_venv(venv)
+        _install(requirements, venv)
+    return _python(venv)
+
+
+def _python(venv: Path) -> Path:
+    return venv / "bin" / "python"
+
+
+def _stamp(venv: Path, requirements: Path) -> Path:
+    return venv / f"installed-{hashlib.sha256(requirements.read_bytes()).hexdigest()[:16]}"
+
+
+def _fault(venv: Path) -> str:
+    """The reason that the environment's Python is not usable, or nothing."""
+    return _run_quietly([str(_python(venv)), "-I", "-c", VENV_CHECK])
+
+
+def _has_requirements(venv: Path, requirements: Path) -> bool:
+    return _stamp(venv, requirements).exists() and not _fault(venv)
+
+
+def _make_venv(venv: Path) -> None:
+    """Makes an environment with pip. It keeps the packages of a usable one."""
+    fault = _fault(venv)
+    if fault and venv.is_symlink() and any(venv.glob("*")):
         raise LaunchError(f"{venv} is a link to {venv.resolve()}, whose Python is not usable ({fault}): remove the link")
-    if not is_usable and venv.exists():
+    if fault and venv.exists():
         note(f"{venv} belongs to a Python that is gone or too old: making it anew")
     # A usable one may lack pip. Its own Python adds that, because another one would leave a mixture of both.
-    make = [str(python), "-m", "venv"] if is_usable else [sys.executable, "-m", "venv", "--clear"]
-    made = _run_quietly([*make, str(venv.resolve())])
-    if made:
+    make = [sys.executable, "-m", "venv", "--clear"] if fault else [str(_python(venv)), "-m", "venv"]
+    if failure := _run_quietly([*make, str(venv.resolve())]):
         raise LaunchError(
-            "no virtual environment could be made (is python3-venv missing? "
-            f"sudo apt-get install python3-venv): {made}"
+            f"the virtual environment {venv} could not be made ({failure})\n"
+            f"The usual cause is that python3-venv is missing: {install_command('python3-venv')}"
         )
+
+
+def _install(requirements: Path, venv: Path) -> None:
+    python = _python(venv)
     pip = [str(python), "-m", "pip", "--disable-pip-version-check", "--retries", "1"]
     # The tests import few of their packages' modules.
     bytecode = "--compile" if requirements.resolve() == PLOT_REQUIREMENTS else "--no-compile"
@@ -193,8 +244,7 @@ def ensure_venv(requirements: Path, venv: Path = VENV) -> Path:
             f"{names} could not be installed; by hand: {python} -m pip install -r {requirements}\n"
             f"{failed}"
         )
-    stamp.touch()
-    return python
+    _stamp(venv, requirements).touch()
 
 
 def package_names(requirements: str) -> list[str]:

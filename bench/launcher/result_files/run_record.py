@@ -102,10 +102,13 @@ def failure_row(failure: LaunchError) -> dict[str, object]:
 
 
 def write_whole(path: Path, text: str) -> None:
-    """Replaces a file atomically: a reader sees the old content, the new content, or no file."""
+    """Replaces a file atomically: a reader sees the old content, the new content, or no file, also after a loss of power."""
     fresh = path.with_name(f".{path.name}.new")
     try:
-        fresh.write_text(text, encoding="utf-8")
+        with fresh.open("w", encoding="utf-8") as file:
+            file.write(text)
+            file.flush()
+            os.fsync(file.fileno())
         os.replace(fresh, path)
     except OSError as error:
         fresh.unlink(missing_ok=True)

@@ -14,6 +14,7 @@ from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say, warn
 from bench.launcher.deployments import kinds
 from bench.launcher.faults import user_namespace
+from bench.launcher.programs import tools
 from bench.launcher.run import kubernetes, launch, preparation
 
 
@@ -33,6 +34,7 @@ def run(argv: list[str]) -> int:
         for host in preparation.find_hosts(config):
             say(host.login_and_port)
         return 0
+    tools.prepare(config.needs_build, config.plots, no_report_flag="--no-plots")
     if config.isolate and os.geteuid() != 0:
         return run_in_user_namespace(config, argv)
     start = kubernetes.run if config.kubernetes else launch.run
@@ -41,11 +43,10 @@ def run(argv: list[str]) -> int:
 
 
 def run_in_user_namespace(config: Config, argv: list[str]) -> int:
-    """Builds the programs and installs the plots' packages first, while the network can be reached."""
+    """Builds the programs first, while the network can be reached."""
     with status_line.shown({status_line.Step.BUILD: 1}):
         preparation.prepare(kinds.choose(config))
-        cannot_draw = config.plots and not launch.find_python(config)
-    return user_namespace.run([*installation.launcher_command(), *argv, *(["--no-plots"] if cannot_draw else [])])
+    return user_namespace.run([*installation.launcher_command(), *argv])
 
 
 def execute(argv: list[str], on_error: Callable[[LaunchError], None] = lambda _: None) -> int:

@@ -37,7 +37,8 @@ from bench.launcher.programs import tools
 from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.result_files import calibration, results
 from bench.launcher.result_files.run_record import Record, write_whole
-from bench.launcher.run import preparation
+from bench.launcher.run import node_software, preparation
+from bench.launcher.run.node_software import changes_nodes, linked
 from bench.launcher.run.plan import make_plan, server_ports
 from bench.launcher.run.session import Session
 from bench.launcher.supervision.program import Plan
@@ -73,8 +74,7 @@ def run(config: Config, command: str) -> int:
     servers = sum(node.role == "server" for node in nodes)
     for check in checks[:servers]:
         deployment.check_address(check.shell.node, check.address)
-    if changes_nodes(config):
-        node_links.check(shells[: linked(config, servers)])
+    node_software.check([(deployment, nodes)])
     record = Record(results.make_run_dir(config.logs, datetime.now()), command, nodes)
     record.hardware = {check.shell.node.name: asdict(check.hardware) for check in checks}
     record.store = store
@@ -207,19 +207,6 @@ def without_consequences(record: Record) -> list[LaunchError]:
     return [failure for failure in record.failures if failure not in explained]
 
 
-def find_python(config: Config) -> Path | None:
-    """The Python that can draw plots, if they are wanted and it exists. Installing its packages may take some
-    seconds.
-    """
-    if not config.plots:
-        return None
-    try:
-        return tools.plot_python()
-    except LaunchError as error:
-        warn(f"there will be no plots: {error}")
-        return None
-
-
 def start_and_watch(
     deployment: Deployment, programs: Programs, shells: list[Shell], sites: list[Site], record: Record
 ) -> list[NodeFailed]:
@@ -281,16 +268,6 @@ def divide_cores(config: Config, shells: list[Shell], sites: list[Site]) -> list
     programs = Counter(site.node.host for site in sites)
     cores = on_all(shells, preflight.cores)
     return [replace(site, threads=max(1, all_cores // programs[site.node.host])) for site, all_cores in zip(sites, cores)]
-
-
-def changes_nodes(config: Config) -> bool:
-    """Whether events cut or slow the network of other machines."""
-    return not config.has_namespaces and any(event.action in events.OF_LINKS for event in config.events)
-
-
-def linked(config: Config, servers: int) -> int | None:
-    """The number of nodes whose links change; None for all."""
-    return None if events.cut_clients(config.events) else servers
 
 
 def choose_ports(config: Config, shells: list[Shell], sites: list[Site]) -> tuple[list[int], int]:
@@ -402,9 +379,8 @@ def present(config: Config, record: Record) -> None:
     run_dir = record.run_dir
     summary = run_dir / "summary.json"
     status_line.enter(Step.DRAW)
-    # The figures are final before the packages that draw them are installed.
-    if summary.exists() and (python := find_python(config)):
-        if results.draw(python, installation.SOURCES, run_dir):
+    if summary.exists() and config.plots:
+        if results.draw(tools.plot_python(), installation.SOURCES, run_dir):
             say(f"report      {run_dir / 'report.html'}")
         else:
             warn("the report could not be made: see above; the results are not affected")

@@ -10,14 +10,11 @@ from pathlib import Path
 from bench.launcher.command_line import flags, unknown_flags
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.system_packages import install_command
 from bench.launcher.deployments.deployment import Deployment
 from bench.launcher.faults import events, isolation
-from bench.launcher.machines.nodes import (
-    Host,
-    Node,
-    discover_cloudlab,
-    parse_hosts_file,
-)
+from bench.launcher.machines import cloudlab
+from bench.launcher.machines.nodes import Host, Node, parse_hosts_file
 from bench.launcher.machines.preflight import Programs
 from bench.launcher.programs import queries, tools
 from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
@@ -50,8 +47,7 @@ def find_hosts(config: Config) -> list[Host]:
     """The machines of the run; empty if all programs run on this one."""
     if config.hosts_file:
         return parse_hosts_file(config.hosts_file)
-    hosts = [] if config.local or config.testbed else discover_cloudlab()
-    return hosts if len(hosts) != 1 else []  # an experiment of one node: it is this machine
+    return [] if config.local or config.testbed else list(cloudlab.discover())
 
 
 def choose_nodes(deployment: Deployment) -> list[Node]:
@@ -67,7 +63,7 @@ def choose_nodes(deployment: Deployment) -> list[Node]:
             )
         isolation.check("--testbed" if config.testbed else "--isolate")
     if hosts and shutil.which("ssh") is None:
-        raise LaunchError("ssh is missing: sudo apt-get install openssh-client")
+        raise LaunchError(f"ssh is missing: {install_command('openssh-client')}")
     return nodes
 
 

@@ -16,13 +16,12 @@ Flags of replication-cost:
 
 from __future__ import annotations
 
-import shutil
 from statistics import median
 
 from bench.launcher.common.errors import LaunchError
 from bench.launcher.common.flag_words import label_of
 from bench.launcher.common.terminal import say
-from bench.launcher.other_stores.known_stores import BATCHKV, STORES
+from bench.launcher.other_stores.known_stores import BATCHKV
 from bench.launcher.study.analysis import turns_page
 from bench.launcher.study.cluster_studies import idle
 from bench.launcher.study.engine.runner import Request
@@ -74,12 +73,6 @@ class ReplicationCost(Series):
     def planned(self) -> list[Request]:
         rounds = [self._request(f"{number}-{row}", *ROWS[row]) for number, row in self._turns]
         return [*rounds, self._request("low-load", None, LOW_LOAD)]
-
-    def check(self, planned: list[Request]) -> None:
-        for store, package in (("redis-replicated", "redis-server"), ("etcd-replicated", "etcd-server")):
-            if shutil.which(STORES[store].program) is None:
-                raise LaunchError(f"{STORES[store].program} is missing: sudo apt-get install {package}")
-        super().check(planned)
 
     def measure(self) -> None:
         *rounds, low_load = self.planned()

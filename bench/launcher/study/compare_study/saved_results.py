@@ -15,6 +15,7 @@ from bench.launcher.common import installation
 from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import Settings, label_with_quoted, split
 from bench.launcher.common.terminal import note, say
+from bench.launcher.programs import tools
 from bench.launcher.result_files.run_record import write_whole
 from bench.launcher.study.analysis import description
 from bench.launcher.study.analysis.report import report
@@ -231,6 +232,7 @@ def main(a: Path, b: Path, options: Options, argv: list[str]) -> int:
     if options.dry_run:
         note("Both sides are saved results, so there is no run.")
         return 0
+    tools.prepare(builds=False, draws=not options.no_report, no_report_flag="--no-report")
     directory = new_directory(options.studies, options.name or "compare")
     head = {"format_version": FORMAT_VERSION, "command": command, "sides": sides, "in_turns": False}
     write_whole(directory / FILE, json.dumps(head | content, indent=1) + "\n")

@@ -17,7 +17,7 @@ from bench.launcher.common.passwords import hidden
 from bench.launcher.deployments import kinds
 from bench.launcher.programs import tools
 from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
-from bench.launcher.run import preparation
+from bench.launcher.run import node_software, preparation
 from bench.launcher.study.engine import time_estimate, time_limit
 from bench.launcher.study.engine.execution import Execution, ProcessHook
 from bench.launcher.study.engine.options import Options
@@ -66,9 +66,10 @@ class Runner:
     def programs(self, request: Request) -> Path | None:
         """The directory of a run's programs; None if they are a commit's, or in a cluster's image."""
         config = parse(request.words)
-        if config.bin_dir or config.kubernetes or request.commit_launcher:
-            return config.bin_dir
-        return self.own_programs()
+        return self.own_programs() if config.needs_build and not request.commit_launcher else config.bin_dir
+
+    def needs_build(self, request: Request) -> bool:
+        return bool(request.commit_launcher) or (self.bin_dir is None and parse(request.words).needs_build)
 
     @staticmethod
     def with_programs(request: Request, programs: Path | None) -> Request:
@@ -82,6 +83,12 @@ class Runner:
         if not (config.kubernetes or request.commit_launcher or self.options.launcher):
             config = preparation.prepare(kinds.choose(config))[0].config
         return flags.client_settings(config)
+
+    def check_nodes(self, requests: list[Request]) -> None:
+        """Raises a UsageError if a node lacks a program for one of these runs. Another launcher has its own needs."""
+        configs = [parse(request.words) for request in requests if not (request.commit_launcher or self.options.launcher)]
+        deployments = [kinds.choose(config) for config in configs if not config.kubernetes]
+        node_software.check((deployment, preparation.choose_nodes(deployment)) for deployment in deployments)
 
     def run(self, directory: Path, request: Request) -> Outcome:
         return self.run_together(directory, [request])[0]

@@ -11,11 +11,12 @@ from bench.launcher.command_line.arguments import parse
 from bench.launcher.common import installation, sudo_user
 from bench.launcher.common.errors import INTERRUPTED, LaunchError, as_launch_error
 from bench.launcher.common.terminal import copied_to, note, say
+from bench.launcher.programs import tools
 from bench.launcher.study.analysis.report import complain, report
 from bench.launcher.study.engine import logout, time_estimate
 from bench.launcher.study.engine.options import Options
 from bench.launcher.study.engine.progress import duration
-from bench.launcher.study.engine.runner import Request
+from bench.launcher.study.engine.runner import Request, Runner
 from bench.launcher.study.engine.time_limit import Terminated
 
 # A copy of the lines that the study prints, for a user whose terminal is gone.
@@ -31,6 +32,7 @@ class Study(ABC):
     """The methods are in the order in which `execute` calls them."""
 
     options: Options
+    runner: Runner
     directory: Path | None = None  # None until `begin` has created it
     terminated_code = INTERRUPTED  # the exit code after SIGTERM
     dry_run_note = ""  # says how the real runs may differ from the planned ones
@@ -48,6 +50,10 @@ class Study(ABC):
         launcher = self.options.launcher
         is_own = launcher is None or launcher.resolve() == installation.LAUNCHER
         return logout.connected([parse(request.words) for request in planned if is_own])
+
+    def check_nodes(self, planned: list[Request]) -> None:
+        """Raises a UsageError if a node lacks a program that one of the runs needs."""
+        self.runner.check_nodes(planned)
 
     def duration(self, planned: list[Request]) -> str:
         return duration(sum(time_estimate.of_run(request.words) + (self.options.pause or 0) for request in planned))
@@ -94,6 +100,9 @@ def execute(study: Study) -> int:
         at_the_end.enter_context(copied_to(study.directory and study.directory / LOG))
         try:
             at_the_end.enter_context(study.connected(planned))
+            # The user may log out after the announcement, and would then miss these errors.
+            tools.prepare(any(map(study.runner.needs_build, planned)), not study.options.no_report, "--no-report")
+            study.check_nodes(planned)
             if planned:
                 logout.announce(study.duration(planned))
             study.begin(planned)

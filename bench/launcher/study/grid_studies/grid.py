@@ -73,7 +73,7 @@ class Grid(Study):
         self.directory = self._folder.path
         self._runs = self._folder.pending(typed.retry_failed)
         total = definition.runs_total
-        self._runner = Runner(self.options, Progress(total, total - len(self._runs)))
+        self.runner = Runner(self.options, Progress(total, total - len(self._runs)))
         with copied_to(self.directory / LOG):
             say(f"study {name}: {len(self._runs)} of {total} runs to do; files: {self.directory}")
 
@@ -91,7 +91,7 @@ class Grid(Study):
 
     def begin(self, planned: list[Request]) -> None:
         """Raises Mislabelled if the earlier runs had other programs, also in a finished study."""
-        programs = self._runner.programs(Request("", self._definition.launcher_args))
+        programs = self.runner.programs(Request("", self._definition.launcher_args))
         labels.check_programs(digests(programs), self._folder.rows)
         if programs:
             other_stores.check_builds(self._definition, programs, self._folder.rows)
@@ -107,7 +107,7 @@ class Grid(Study):
             row = self._execute(run)
             labels.check(self._definition, row, self._folder.rows)
             self._folder.add(row)
-            self._runner.progress.say(point_texts.result(row))
+            self.runner.progress.say(point_texts.result(row))
             if row["verdict"] == "FAILED" and self.options.on_failure == "stop":
                 raise Stopped
 
@@ -125,7 +125,7 @@ class Grid(Study):
         size = min(default_load.fitted_batch_size(each, requests, presets.LOAD_BATCH_SIZE) for each in summaries)
         if size == presets.LOAD_BATCH_SIZE:
             return
-        self._runner.progress.say(f"a store is slow, so all points get batches of {size}")
+        self.runner.progress.say(f"a store is slow, so all points get batches of {size}")
         self._definition = self._define(fitted_batch_size=size)
         self._folder.redefine(self._definition)
         self._runs = self._definition.runs()
@@ -137,7 +137,7 @@ class Grid(Study):
         outcome.require_result()
         verdict, failure = outcome.judge()
         summary = outcome.summary or {}
-        began = datetime.now(timezone.utc) - timedelta(seconds=self._runner.last_secs)
+        began = datetime.now(timezone.utc) - timedelta(seconds=self.runner.last_secs)
         return {
             "format_version": FORMAT_VERSION,
             "study": self._folder.path.name,
@@ -151,7 +151,7 @@ class Grid(Study):
             "commit": summary.get("commit", "unknown"),
             "host": socket.gethostname(),
             "started_at": began.isoformat().replace("+00:00", "Z"),
-            "elapsed_secs": self._runner.last_secs,
+            "elapsed_secs": self.runner.last_secs,
             "verdict": verdict,
             "reasons": summary.get("reasons", []),
             "failure": failure,
@@ -164,14 +164,14 @@ class Grid(Study):
         request = self._request(run)
         first = other_stores.earlier_load(run, self._folder.rows) or self._probe_group(run)
         if first is None or not default_load.is_reduced_for_speed(first):
-            outcome = self._runner.run(self._folder.path, request)
+            outcome = self.runner.run(self._folder.path, request)
             if first is None or not default_load.is_reduced_for_speed(outcome.summary or {}):
                 return request, outcome
             # Only this run found the store slow, so it is repeated with the load of the group's first run.
-            self._runner.progress.add(1)
+            self.runner.progress.add(1)
         words = [*request.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(first))]
         request = replace(request, words=words)
-        return request, self._runner.run(self._folder.path, request)
+        return request, self.runner.run(self._folder.path, request)
 
     def _probe_group(self, run: Run) -> Summary | None:
         """Probes each store of a run's load group that may be slow, once. Returns the run with the smallest batches."""
@@ -182,7 +182,7 @@ class Grid(Study):
         self._probed_loads[group] = smallest = min(summaries, key=default_load.batch_size, default=None)
         if smallest and default_load.is_reduced_for_speed(smallest):
             size = default_load.batch_size(smallest)
-            self._runner.progress.say(f"a store is slow, so all stores get batches of {size:,} at this point")
+            self.runner.progress.say(f"a store is slow, so all stores get batches of {size:,} at this point")
         return smallest
 
     def _probe_all(self, points: list[Run], name: str) -> list[Summary]:
@@ -192,8 +192,8 @@ class Grid(Study):
             words = [*without_flags(self._definition.words(run), ["--event"]), *default_load.PROBE]
             point = point_texts.describe(run.point)
             request = Request(f"probes/{name}-{number}", words, f"load of {point}")
-            self._runner.progress.add(1)
-            outcome = self._runner.run(self._folder.path, request)
+            self.runner.progress.add(1)
+            outcome = self.runner.run(self._folder.path, request)
             outcome.require_result()
             if outcome.summary and outcome.summary.get("ops_per_sec"):
                 summaries.append(outcome.summary)

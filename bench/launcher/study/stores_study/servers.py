@@ -52,7 +52,7 @@ def installed(name: str, machines: Machines | None = None) -> bool:
     store = STORES[name]
     if machines is None:
         return store.is_batchkv or any(map(shutil.which, store.programs))
-    return store.is_batchkv or all(machine.has(*store.programs) for machine in machines.members[: store.members])
+    return store.is_batchkv or all(preflight.has_program(shell, *store.programs) for shell in machines.members[: store.members])
 
 
 @contextmanager
@@ -71,7 +71,7 @@ def started(store: Store, form: Form, machines: Machines, logs: Path, down_after
     config = replace(_config(store, form), bin_dir=machines.programs, down_after_millis=down_after_millis)
     deployment = kinds.choose(config)
     programs = preparation.find_programs(deployment, minimal=False)
-    shells = [machine.shell for machine in (*machines.members[: store.members], machines.client)]
+    shells = [*machines.members[: store.members], machines.client]
     record = Record(logs.absolute(), "", [])
     scratch = f"{temp_directory.path()}/batchkv-stores-{secrets.token_hex(4)}"
     with ExitStack() as undone:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.launcher.common.errors import UsageError
-from bench.launcher.machines import preflight, scripts
+from bench.launcher.machines import preflight
 from bench.launcher.machines.nodes import Host, Node
 from bench.launcher.machines.preflight import Programs
 from bench.launcher.machines.shell import Shell, shell_for
@@ -16,39 +16,19 @@ from bench.launcher.other_stores import store_files
 
 
 @dataclass(frozen=True)
-class Machine:
-    shell: Shell
-
-    def has(self, program: str, *other_names: str) -> bool:
-        asked = [("sh", "-c", 'command -v "$0" || true', name) for name in (program, *other_names)]
-        return any(path.strip() for path in scripts.parse_output(self.shell.run(scripts.ask_programs(asked))))
-
-    def require(self, program: str, *other_names: str) -> None:
-        """Raises a UsageError if the program is missing. The error shows PATH, which may differ from a login's."""
-        if self.has(program, *other_names):
-            return
-        (path,) = scripts.parse_output(self.shell.run(scripts.ask_programs([("printenv", "PATH")])))
-        names = " or ".join((program, *other_names))
-        raise UsageError(
-            f"{self.shell.node.label}: {names} is not in the PATH that commands get there ({path.strip()}): "
-            "install it, or link it into one of these directories"
-        )
-
-
-@dataclass(frozen=True)
 class Machines:
     programs: Path  # batchkv's, on this machine
-    members: list[Machine]
-    client: Machine
+    members: list[Shell]
+    client: Shell
     ssh_options: tuple[str, ...] = ()
 
     @property
     def is_local(self) -> bool:
-        return self.client.shell.node.host is None
+        return self.client.node.host is None
 
     def hosts_file_text(self, members: int) -> str:
         """For a run with this many servers."""
-        hosts = [machine.shell.node.host for machine in (*self.members[:members], self.client)]
+        hosts = [shell.node.host for shell in (*self.members[:members], self.client)]
         return "".join(f"{host.login_and_port} {host.data_address or ''}\n" for host in hosts if host)
 
 
@@ -61,8 +41,7 @@ def checked(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_option
     shells = [shell_for(node, tuple(ssh_options)) for node in nodes]
     for check in preflight.check_all(shells, Programs(programs))[:members]:
         store_files.check_private(check.shell.node, check.address)
-    *of_members, client = map(Machine, shells)
-    return Machines(programs, of_members, client, tuple(ssh_options))
+    return Machines(programs, shells[:-1], shells[-1], tuple(ssh_options))
 
 
 def prepared(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_options: Sequence[str] = ()) -> AbstractContextManager[Machines]:

@@ -189,6 +189,11 @@ class Stores(Series):
         nodes = [Node(index, "client" if host is hosts[-1] else "server", host) for index, host in enumerate(hosts)]
         return ssh_masters.opened(nodes, self._ssh_options)
 
+    def check_nodes(self, planned: list[Request]) -> None:
+        """Only the named stores must be installed. `check` chooses the others among those that are."""
+        names = {each.name for each in self._named.values()}
+        super().check_nodes([request for request, row in zip(planned, self._rows) if row.store.name in names])
+
     def duration(self, planned: list[Request]) -> str:
         run_secs = time_estimate.of_run(self.flags)
         trials = f" plus {duration(run_secs)} per trial" if self._has_trials else ""
@@ -196,11 +201,7 @@ class Stores(Series):
 
     def check(self, planned: list[Request]) -> None:
         self._machines = checked(self.runner.own_programs(), self._members, self._hosts, self._ssh_options)
-        self._cores = preflight.cores(self._machines.members[0].shell)
-        for each in self._named.values():
-            for machine in self._machines.members[: each.members]:
-                if each.name in STORES and not each.is_batchkv:
-                    machine.require(*each.programs)
+        self._cores = preflight.cores(self._machines.members[0])
         self._rows = self._chosen()
         self._is_bounded &= queries.takes(self.runner.own_programs() / CLIENT_BINARY, ("--in-flight", "1"))
         self._job = self._job_for(self._client_settings(self._base_load()))
@@ -317,7 +318,7 @@ class Stores(Series):
     def sum_up(self) -> int:
         if self._machines and any(row.runs for row in self._rows):
             machines = (*self._machines.members, self._machines.client) if self._hosts else ()
-            hosts = [machine.shell.node.label for machine in machines]
+            hosts = [shell.node.label for shell in machines]
             command = shlex.join([*installation.STUDY.split(), *map(hidden, self.argv)])
             stores_page.write(self._rows, bool(self._events), hosts, command, self.folder.path)
             self.report()

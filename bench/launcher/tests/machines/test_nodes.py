@@ -1,22 +1,13 @@
-"""The machines of a run: hosts file, CloudLab's manifest, this machine."""
+"""The machines of a run: the hosts file, this machine, and their roles."""
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import pytest
 
-from bench.launcher.common.errors import LaunchError, UsageError
-from bench.launcher.machines.nodes import Host, assign_roles, discover_cloudlab, manifest_nodes, parse_hosts_file
-
-MANIFEST = Path(__file__).resolve().parents[1] / "data" / "geni-get.json"
-
-
-def program(path: Path, body: str) -> Path:
-    path.write_text(f"#!/bin/sh\n{body}\n")
-    path.chmod(0o755)
-    return path
+from bench.launcher.common.errors import UsageError
+from bench.launcher.machines.nodes import Host, assign_roles, parse_hosts_file
 
 
 def test_hosts_file(tmp_path: Path) -> None:
@@ -71,52 +62,6 @@ def test_hosts_file_without_hosts(tmp_path: Path) -> None:
         parse_hosts_file(file)
     with pytest.raises(UsageError, match="cannot be read"):
         parse_hosts_file(tmp_path / "absent")
-
-
-def test_geni_get_on_path_is_cloudlab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    program(tmp_path / "geni-get", f'[ "$1" = -a ] && cat {MANIFEST}')
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    assert [host.login for host in discover_cloudlab()] == ["node0", "node1", "node2", "node3"]
-
-
-def test_tmcc_where_geni_get_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    program(tmp_path / "geni-get", "exit 1")
-    lines = [f"NAME=node{node}-{lan} IP=10.10.1.1 ALIASES='node{node}-0 node{node}'" for node in (1, 0) for lan in ("lan", "link-1")]
-    tmcc = program(tmp_path / "tmcc", "\n".join(f'echo "{line}"' for line in lines))
-    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    assert discover_cloudlab(tmcc) == [Host("node0"), Host("node1")]
-
-
-@pytest.mark.parametrize(("body", "cause"), [("printf 'Traceback\\ntimed out\\n' >&2; exit 1", "timed out"), ("true", "no output")])
-def test_a_geni_get_that_fails_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, body: str, cause: str) -> None:
-    monkeypatch.setenv("PATH", str(tmp_path))
-    assert discover_cloudlab(tmp_path / "absent") == []
-    program(tmp_path / "geni-get", body)
-    with pytest.raises(LaunchError, match=f"`geni-get -a` failed: {cause}.*\n.*--local"):
-        discover_cloudlab(tmp_path / "absent")
-
-
-@pytest.mark.parametrize(
-    ("text", "complaint"),
-    [
-        ("not json", "cannot be read"),
-        (json.dumps({"manifest": "<rspec><node"}), "cannot be read"),
-        (json.dumps({"client_id": "node0"}), "printed no manifest"),
-        (json.dumps([{"m": '<rspec><node client_id="web"/></rspec>'}]), "are called web"),
-    ],
-)
-def test_an_unusable_manifest_is_explained(text: str, complaint: str) -> None:
-    with pytest.raises(LaunchError, match=complaint):
-        manifest_nodes(text)
-
-
-def test_nodes_are_ordered_by_number() -> None:
-    nodes = "".join(f'<node client_id="node{index}"/>' for index in (10, 2, 0))
-    assert manifest_nodes(json.dumps({"m": f"<rspec>{nodes}</rspec>"})) == [
-        "node0",
-        "node2",
-        "node10",
-    ]
 
 
 @pytest.mark.parametrize(

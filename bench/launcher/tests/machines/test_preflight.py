@@ -14,7 +14,6 @@ from bench.launcher.machines import causes, preflight, scripts, temp_directory
 from bench.launcher.machines.nodes import Host, Node
 from bench.launcher.machines.preflight import NodeCheck
 from bench.launcher.machines.shell import Shell, on_all, shell_for
-from bench.launcher.study.stores_study.store_nodes import Machine
 
 HERE = Shell(Node(0, "server", None), ("bash", "-s"))
 
@@ -180,8 +179,8 @@ def test_a_relative_temporary_directory_is_refused(monkeypatch: pytest.MonkeyPat
         temp_directory.path()
 
 
-def test_a_study_shows_the_path_that_lacks_a_store() -> None:
-    machine = Machine(behind("PATH=/usr/bin:/bin"))
-    machine.require("ls")
+def test_a_missing_store_shows_the_path() -> None:
+    shell = behind("PATH=/usr/bin:/bin")
+    preflight.require_program(shell, "absent-server", "ls")
     with pytest.raises(UsageError, match=r"absent-server is not in the PATH .*\(/usr/bin:/bin\)"):
-        machine.require("absent-server")
+        preflight.require_program(shell, "absent-server")

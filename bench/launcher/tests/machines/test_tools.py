@@ -21,7 +21,7 @@ def test_nothing_is_missing_here() -> None:
 def test_every_missing_tool_is_named() -> None:
     cargo, compiler = tools.missing_tools(None, False, "1.89")
     assert "Rust 1.89" in cargo and tools.RUSTUP in cargo
-    assert "apt-get install build-essential" in compiler
+    assert compiler.endswith(": sudo apt-get update && sudo apt-get install -y build-essential")
 
 
 @pytest.mark.parametrize(
@@ -45,6 +45,15 @@ def test_rustups_cargo_is_found_before_the_next_login(tmp_path: Path, monkeypatc
     monkeypatch.delenv("SUDO_UID", raising=False)
     tools.check_tools()
     assert shutil.which("cargo") == str(tmp_path / ".cargo/bin/cargo")
+
+
+def test_missing_packages_of_the_report_name_the_flag_that_needs_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tools, "VENV", tmp_path / "venv")
+    monkeypatch.setattr(tools, "_run_quietly", lambda command: "offline" * ("pip" in command))
+    with pytest.raises(LaunchError, match=r"(?s)matplotlib.* could not be installed.*offline.*--no-plots"):
+        tools.prepare(builds=False, draws=True, no_report_flag="--no-plots")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    tools.prepare(builds=False, draws=False, no_report_flag="--no-plots")
 
 
 def test_least_version_comes_from_the_manifest() -> None:

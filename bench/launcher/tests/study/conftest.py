@@ -10,7 +10,7 @@ from mock_runs import MockRuns
 from bench.launcher.command_line import flags
 from bench.launcher.command_line.arguments import parse
 from bench.launcher.programs import queries
-from bench.launcher.study.cluster_studies import idle, replication_cost
+from bench.launcher.study.cluster_studies import idle
 from bench.launcher.study.engine.execution import Execution
 from bench.launcher.study.engine.runner import Runner
 
@@ -23,5 +23,5 @@ def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> MockRuns:
     monkeypatch.setattr(Runner, "check", lambda _, request: flags.client_settings(parse(request.words)))
     monkeypatch.setattr(queries, "takes", lambda *_: True)
     monkeypatch.setattr(idle, "measure", lambda *_, **__: "idle")
-    monkeypatch.setattr(replication_cost.ReplicationCost, "check", lambda *_: None)
+    monkeypatch.setattr(Runner, "check_nodes", lambda *_: None)
     return mock

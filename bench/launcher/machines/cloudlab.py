@@ -1,0 +1,161 @@
+"""Finds the nodes of the CloudLab experiment that this machine belongs to.
+
+Two programs can tell them. `geni-get manifest` prints the experiment as XML. `tmcc hostnames` prints a line for each
+port on a LAN, so it does not know a node without a port:
+
+    NAME=node1-link-1 IP=10.10.1.2 ALIASES='node1-0 node1'
+
+Never call `geni-get -a`. Its output is no valid JSON, and it has the experiment's private keys.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from collections import Counter
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from xml.etree import ElementTree
+
+from bench.launcher.common.errors import LaunchError, reason
+from bench.launcher.common.terminal import note
+from bench.launcher.machines.nodes import Host
+
+TMCC = Path("/usr/local/etc/emulab/tmcc")
+# geni-get has no timeout of its own.
+DISCOVERY_SECS = 20
+_NUMBERED_NAME = re.compile(r"node-?([0-9]+)")
+# The first alias is the node's name and the number of the port. A node with several ports has the second alias only once.
+_TMCC_LINE = re.compile(r"^NAME=(?P<name>\S+) IP=(?P<address>\S+) ALIASES='(?P<node>\S+)-\d+[ ']", re.MULTILINE)
+_LOCAL_CURE = "run on this machine alone with --local"
+
+
+@dataclass(frozen=True)
+class Port:
+    lan: str
+    address: str | None
+
+
+# The ports of each node, by the node's name.
+Experiment = dict[str, list[Port]]
+
+
+class _NoAnswer(Exception):
+    """A program of CloudLab failed; the text is the reason."""
+
+
+@cache
+def discover(tmcc: Path = TMCC) -> tuple[Host, ...]:
+    """The nodes for a run; none if it stays on this machine. Names the nodes that it leaves out. Raises a LaunchError.
+
+    The answer is cached, so that the later runs of a study do not depend on CloudLab's servers.
+    """
+    experiment = _ask_programs(tmcc)
+    if len(experiment) <= 1:
+        return ()
+    hosts = usable_hosts(experiment)
+    used = {host.name for host in hosts}
+    if left_out := [name for name in experiment if name not in used]:
+        note(
+            f"left out {', '.join(left_out)}: a run takes the nodes on a LAN whose names are like node0 or node-0. "
+            "To use other nodes, name all in a --hosts-file"
+        )
+    if len(hosts) == 1:
+        note(f"only {hosts[0].name} remains, so all programs run on this machine")
+        return ()
+    return hosts
+
+
+def usable_hosts(experiment: Experiment) -> tuple[Host, ...]:
+    """The numbered nodes on a LAN, in the order of their numbers. Raises a LaunchError if there are none."""
+    names = ", ".join(experiment)
+    if not any(experiment.values()):
+        raise LaunchError(
+            f"this experiment has no LAN between its nodes {names}, and a run must not use the public control network. "
+            f"Start an experiment with a LAN, or {_LOCAL_CURE}"
+        )
+    numbers = {name: int(match[1]) for name, ports in experiment.items() if ports and (match := _NUMBERED_NAME.fullmatch(name))}
+    if not numbers:
+        raise LaunchError(
+            f"this experiment's nodes are called {names}, and none on a LAN has a name like node0 or node-0. "
+            f"Name them in a --hosts-file, or {_LOCAL_CURE}"
+        )
+    lan_sizes = Counter(port.lan for name in numbers for port in experiment[name])
+    ordered = sorted(numbers, key=lambda name: (numbers[name], name))
+    return tuple(Host(name, data_address=_data_address(experiment[name], lan_sizes)) for name in ordered)
+
+
+def _data_address(ports: list[Port], lan_sizes: Counter[str]) -> str | None:
+    """A node resolves its own name to its first port, which its peers may not reach. So of several LANs the largest counts."""
+    if len(ports) == 1:
+        return None
+    return min(ports, key=lambda port: (-lan_sizes[port.lan], port.lan)).address
+
+
+def _ask_programs(tmcc: Path) -> Experiment:
+    """Empty on a machine that has neither program. Raises a LaunchError if none of its programs answers."""
+    failures = []
+    for name, argument, parse in (("geni-get", "manifest", parse_manifest), (str(tmcc), "hostnames", parse_hostnames)):
+        if program := shutil.which(name):
+            try:
+                return parse(_output(program, argument))
+            except _NoAnswer as failure:
+                failures.append(f"`{name} {argument}` failed: {failure}")
+    if failures:
+        cure = f"Try again, name the nodes in a --hosts-file, or {_LOCAL_CURE}"
+        raise LaunchError("\n".join(["the nodes of this CloudLab experiment are unknown", *failures, cure]))
+    return {}
+
+
+def _output(program: str, argument: str) -> str:
+    try:
+        done = subprocess.run(
+            [program, argument], stdin=subprocess.DEVNULL, capture_output=True, errors="replace", timeout=DISCOVERY_SECS, check=False
+        )
+    except OSError as error:
+        raise _NoAnswer(reason(error)) from None
+    except subprocess.TimeoutExpired:
+        raise _NoAnswer(f"no answer within {DISCOVERY_SECS} s") from None
+    if done.returncode != 0:
+        # The last line of a traceback has the cause.
+        raise _NoAnswer(done.stderr.strip().rpartition("\n")[2] or f"exit code {done.returncode}")
+    return done.stdout
+
+
+def parse_manifest(text: str) -> Experiment:
+    """Reads the output of `geni-get manifest`. No error quotes a manifest, because a profile may put secrets into it."""
+    # geni-get exits with 0 after an error of its server, and prints a NUL before the message.
+    if text.startswith("\0"):
+        raise _NoAnswer(text.strip("\0").partition("\n")[0])
+    try:
+        root = ElementTree.fromstring(text.strip())
+    except ElementTree.ParseError as error:
+        raise _NoAnswer(f"its output is no XML ({error})") from None
+    lans = {
+        reference.get("client_id"): link.get("client_id", "")
+        for link in root.iterfind("{*}link")
+        for reference in link.iterfind("{*}interface_ref")
+    }
+    experiment: Experiment = {}
+    for node in root.iterfind("{*}node"):
+        ports = experiment.setdefault(node.get("client_id", ""), [])
+        for interface in node.iterfind("{*}interface"):
+            if interface.get("client_id") in lans:
+                address = next((ip.get("address") for ip in interface.iterfind("{*}ip")), None)
+                ports.append(Port(lans[interface.get("client_id")], address))
+    if not experiment:
+        raise _NoAnswer("the manifest has no node")
+    return experiment
+
+
+def parse_hostnames(text: str) -> Experiment:
+    """Reads the output of `tmcc hostnames`. That is also empty after an error of its server, so it cannot prove a single node."""
+    experiment: Experiment = {}
+    for line in _TMCC_LINE.finditer(text):
+        lan = line["name"].removeprefix(f"{line['node']}-")
+        experiment.setdefault(line["node"], []).append(Port(lan, line["address"]))
+    if not experiment:
+        raise _NoAnswer("it lists no node, as in an experiment without a LAN")
+    return experiment
