@@ -1,13 +1,20 @@
-"""The fixture that all Python tests share."""
+"""The environment that all Python tests share."""
 
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 from unittest import mock
 
 import pytest
+
+from bench.launcher.machines.cloudlab import TMCC
+
+# On a node of CloudLab, the tests' runs would otherwise find the experiment's other nodes, and start programs there.
+if shutil.which("geni-get") or TMCC.exists():
+    os.environ["PATH"] = f"{Path(__file__).parent / 'tests/cloudlab/single_node'}:{os.environ['PATH']}"
 
 
 @pytest.fixture(autouse=True)
