@@ -1,4 +1,4 @@
-"""README's first two lines, as a new user types them: from an archive, with the real cargo and pip, and with all defaults."""
+"""README's first two runs on one machine, as a new user types them: from an archive, with the real cargo and pip, and with all defaults."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ def test_the_first_builds_and_runs(tmp_path: Path) -> None:
     tree = copy_checkout(tmp_path / "my batchkv")
     environment = {name: value for name, value in os.environ.items() if not OF_TESTS.fullmatch(name)}
     compiled = []
-    for command, servers in zip(readme_runs(), (1, 3)):
+    alone, _on_cloudlab, replicated, *_ = readme_runs()
+    for command, servers in ((alone, 1), (replicated, 3)):
         said = output_of(*shlex.split(command), "--local", cwd=tree, env=environment)
         files = tree / "logs/latest"
         assert len(read_json(files / "summary.json")["per_server"]) == servers

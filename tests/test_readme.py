@@ -50,6 +50,9 @@ def run_cluster(shell: UserShell, words: list[str]) -> None:
     if "--replicas" in words:
         # The default load grows with the partitions. With all 16 it is too much for unoptimised programs.
         words = [*words, "--partitions", "2"]
+    if words[:2] == ["4", "4"]:
+        # The default load of eight nodes is too much for unoptimised programs on one machine.
+        words = [*words, "--in-flight", "10000"]
     if "--rate" in words:
         words = [*words, "--rate", "1000", "--in-flight", "10000"]
     secs = 12 if "--event" in words else 3
