@@ -131,6 +131,8 @@ export RUSTC_MALLOC_CONF=thp:always,metadata_thp:always
 # The same cases for every change; PROPTEST_RNG_SEED=$RANDOM searches for others.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-42}
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}
+# A login usually may open only 1,024 files, and some tests hold that many connections.
+ulimit -Sn hard
 # The tests start the launcher some hundred times.
 unset PYTHONDONTWRITEBYTECODE
 cargo() {

@@ -70,7 +70,8 @@ class Experiment:
         for port in topology.ports_of(node.name):
             self._connect(node, port.device, f"lan{list(topology.lans).index(port.lan)}", port.address, self.settings.link_mbit)
         node.run(f"ip link add public type bridge; ip address add {PUBLIC_ADDRESS}/32 dev public")
-        node.run(f"/usr/sbin/sshd -f {STATE}/sshd_config -E /run/sshd.log")
+        # Logins inherit this limit of open files, which is Linux's default.
+        node.run(f"ulimit -Sn 1024; /usr/sbin/sshd -f {STATE}/sshd_config -E /run/sshd.log")
         until(lambda: node.succeeds("test -s /run/sshd.pid"), f"the sshd of {node.name}")
         if self.settings.has_profile:
             script = emulab.startup_script([emulab.portal_command(URL), SETUP])
