@@ -21,7 +21,7 @@ as_user() {
 keep_checkout() {
     if [ "$checkout" != "$portal_clone" ] || [ -L "$portal_clone" ]; then return; fi
     if [ -d "$kept_clone" ]; then
-        # The new clone is not deleted, because it may have results if this script runs late.
+        # Keep the new clone: a user may have written results into it before this script ran.
         local unused
         unused=$(mktemp --directory /local/unused-clone-XXXX)
         mv --no-target-directory "$portal_clone" "$unused"
@@ -93,12 +93,12 @@ install_rust() {
             as_user sh -s -- -y --no-modify-path --default-toolchain "$tested" --profile minimal --component clippy,rustfmt
     fi
     # Every login shell searches this directory, tcsh too. test.sh also needs clippy, rustfmt and rustdoc.
-    ln -sf "$home"/.cargo/bin/* /usr/local/bin/
+    ln -sf "$home"/.cargo/bin/{cargo,cargo-clippy,cargo-fmt,clippy-driver,rustc,rustdoc,rustfmt,rustup} /usr/local/bin/
 }
 
 set_up() {
     local urn
-    # This step needs no server, so that no failure can expose the results to the next boot.
+    # This comes first: if geni-get failed before the move, the next boot would delete the results.
     keep_checkout
     urn=$(ask_cloudlab user_urn urn:)
     user=${urn##*+}

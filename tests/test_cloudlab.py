@@ -15,7 +15,7 @@ from xml.etree import ElementTree
 import pytest
 from cloudlab.emulab import REPOSITORY, SERVER_ERROR, USER, Topology
 from cloudlab.experiment import SETUP, URL, Experiment, Settings, started, why_not
-from cloudlab.image import HOME, STATE
+from cloudlab.image import ABSENT_PACKAGES, HOME, STATE
 from cloudlab.login import Login
 from documents import code_lines, readme_runs
 from own_machine import until
@@ -199,7 +199,7 @@ def test_the_pages_study_is_resumed_after_a_reboot(ours: Experiment, is_orderly:
     until(lambda: client.succeeds("test $(wc -l </tmp/checks) = 3"), "the third run")
     earlier = rows(ours, "course")
     ours.reboot(node, is_orderly)
-    login.abandon()
+    login.disconnect()
     client.run("echo >>/tmp/checks")
 
     node.run(f"ls {REPOSITORY}/logs/latest/summary.json")
@@ -220,8 +220,24 @@ def test_a_reset_of_the_first_node_ends_a_studys_silent_programs_on_the_others(c
     login.type(f"{SWEEP} --operations 1e15 --hosts-file nodes --event '1s pause 0 {RUN_SECS_MAX // 2}s'")
     until(lambda: server.succeeds("pgrep --runstates T batchkv-server"), "the pause of the server")
     cloud.reboot(node)
-    login.abandon()
+    login.disconnect()
     await_no_process(cloud)
+
+
+def test_a_server_that_is_left_on_a_node_keeps_the_studys_runs_pending(cloud: Experiment) -> None:
+    node = cloud.nodes[0]
+    node.run(f"setsid -f {STATE}/programs/batchkv-server --listen 10.10.1.1:8080 >/run/left.log 2>&1")
+    until(lambda: node.succeeds("grep ready /run/left.log"), "the server")
+    login = log_in(cloud, forwards_agent=True)
+    compare = f"./run-study.sh compare '--theta 0' '--theta 0.5' --name again --no-report -- {TIMES} {SMALL}"
+    for study in (SWEEP, compare):
+        said = login.run(study, code=1)
+        assert said.count("something listens") == 1 and "resumes the study" in said, said
+    node.run("pkill batchkv-server")
+    until(lambda: not node.succeeds("pgrep batchkv-server"), "the end of the server")
+    login.run(SWEEP)
+    login.log_out()
+    assert verdicts(cloud, "sweep") == ["VALID", "VALID"]
 
 
 def test_all_that_a_new_node_lacks_is_named_before_the_first_run(start: Start) -> None:
@@ -248,6 +264,8 @@ def test_all_that_a_new_node_lacks_is_named_before_the_first_run(start: Start) -
     ("axis", "package"), [("store=batchkv,redis", "redis-server"), ("'event=1s pause 0 1s;1s slow 0 1000000'", "iptables")], ids=["store", "link"]
 )
 def test_a_program_that_one_point_needs_on_a_node_is_named_before_the_first_run(cloud: Experiment, axis: str, package: str) -> None:
+    if not os.path.exists(ABSENT_PACKAGES[package]):
+        pytest.skip(f"the nodes get their packages from this machine: apt-get install {package}")
     login = log_in(cloud, forwards_agent=True)
     study = f"./run-study.sh sweep {axis} --repetitions 1 --no-report {TIMES} -- {SMALL}"
     said = login.run(study, code=2)

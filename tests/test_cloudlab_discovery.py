@@ -81,13 +81,13 @@ def test_only_the_manifest_is_asked_for(programs: Programs) -> None:
     ("output", "then", "cause"),
     [
         (emulab.SERVER_ERROR, "exit 0", "internal error handling request"),
-        ("\n", "exit 0", "no XML"),
-        (emulab.manifest(EIGHT)[:1000], "exit 0", "no XML"),
+        ("\n", "exit 0", "not XML"),
+        (emulab.manifest(EIGHT)[:1000], "exit 0", "not XML"),
         ("<rspec/>\n", "exit 0", "has no node"),
-        (emulab.geni_answers(EIGHT, "node0", "", KEY)["all"], "exit 0", "no XML"),
+        (emulab.geni_answers(EIGHT, "node0", "", KEY)["all"], "exit 0", "not XML"),
         (KEY, "exit 1", "exit code 1"),
         ("", "printf 'Traceback\\nOSError: refused\\n' >&2; exit 1", "failed: OSError: refused"),
-        ("", "printf '\\377'", "no XML"),
+        ("", "printf '\\377'", "not XML"),
     ],
     ids=["server-error", "no-manifest", "cut-off", "no-nodes", "all", "key", "traceback", "no-text"],
 )
@@ -134,6 +134,15 @@ def test_each_node_that_is_left_out_is_named_once(
 def test_a_node_without_a_lan_is_left_out(programs: Programs, capsys: pytest.CaptureFixture) -> None:
     programs.describe(Topology(("node0", "node1", "node2"), {"lan": ("node0", "node2")}))
     assert programs.names() == ["node0", "node2"] and "left out node1:" in capsys.readouterr().err
+
+
+def test_a_dataset_is_no_node_and_its_link_no_lan(programs: Programs) -> None:
+    programs.describe(Topology(("node", "data"), {"storage": ("node", "data")}, datasets=("data",)))
+    assert programs.discover() == ()
+    cloudlab.discover.cache_clear()
+    programs.describe(Topology(("node0", "node1", "a", "b"), {"x": ("node0", "a"), "y": ("node1", "b")}, datasets=("a", "b")))
+    with pytest.raises(LaunchError, match="no LAN between its nodes node0, node1,"):
+        programs.discover()
 
 
 @each_program

@@ -48,6 +48,7 @@ class Port:
 class Topology:
     nodes: tuple[str, ...]
     lans: dict[str, tuple[str, ...]]  # the nodes of each LAN; a node's ports have the same order
+    datasets: tuple[str, ...] = ()  # the nodes that are remote datasets (protogeni/lib/GeniCM.pm.in); only the manifest shows them
 
     @staticmethod
     def on_one_lan(*nodes: str, lan: str = "link-1") -> Topology:
@@ -95,7 +96,7 @@ def manifest(topology: Topology) -> str:
         machine = f"ms{index + 101:04}"
         lines += [
             f'  <node client_id="{node}" exclusive="true" component_id="urn:publicid:IDN+{SITE}+node+{machine}">',
-            '    <sliver_type name="raw-pc"/>',
+            f'    <sliver_type name="{"emulab-blockstore" if node in topology.datasets else "raw-pc"}"/>',
             '    <hardware_type name="m510"/>',
         ]
         for port in topology.ports_of(node):
@@ -165,7 +166,10 @@ def tmcc_hostnames(topology: Topology, node: str) -> str:
 
 
 def etc_hosts(topology: Topology, node: str) -> str:
-    """clientside/tmcc/common/libsetup.pm, `genhostsfile`. Without a LAN, clientside/tmcc/ubuntu24/hosts stays, which names no node."""
+    """clientside/tmcc/common/libsetup.pm, `genhostsfile`. Without a LAN, the image's file stays.
+
+    That is clientside/tmcc/ubuntu24/hosts, which names no node. Its further lines for IPv6 are left out here.
+    """
     if not topology.lans:
         return "127.0.0.1\tlocalhost loghost\n"
     first = f"127.0.0.1\tlocalhost loghost localhost.{host_name(node).partition('.')[2]}\n"
@@ -179,8 +183,11 @@ def portal_command(url: str) -> str:
         "sudo chmod 777 .",
         "umask 002",
         "sudo rm -rf repository",
-        f"git clone --quiet {url} repository",
+        f"sudo git config --system --add safe.directory {REPOSITORY}",
+        f"git clone -n {url} repository",
         "cd repository",
+        "git config --add core.sharedRepository group",
+        "git checkout HEAD",
         f"sudo chown -R {USER} .",
     )
     return " && ".join(steps)

@@ -38,11 +38,6 @@ class Login:
         assert int(ended) == code, f"{line}: exit code {ended}{output}"
         return output
 
-    def abandon(self) -> None:
-        """Ends the ssh of a node that has gone."""
-        self._ssh.kill()
-        self._ssh.communicate(timeout=RUN_SECS_MAX)
-
     def log_out(self) -> None:
         self._ssh.communicate(b"logout\n", timeout=RUN_SECS_MAX)
 

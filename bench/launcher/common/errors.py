@@ -40,6 +40,12 @@ class SshFailed(ScriptFailed):
         super().__init__(message, self.CODE)
 
 
+class PortInUse(LaunchError):
+    """Another program has a server's port, which says nothing about the measured programs."""
+
+    kind = "port-in-use"
+
+
 def reason(error: OSError) -> str:
     """The system's error message, with the file that it concerns."""
     words = error.strerror or str(error)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-# The packages of the stores that all supported releases of both systems have, by the name of the program.
-OF_STORES = {"redis-server": "redis-server", "memcached": "memcached", "etcd": "etcd-server"}
+# The packages of the stores that Ubuntu 24.04 and Debian 12 have, by the name of the program.
+STORE_PACKAGES = {"redis-server": "redis-server", "memcached": "memcached", "etcd": "etcd-server"}
 
 
 def install_command(*packages: str) -> str:
-    """It begins with an update, because a new machine's lists of packages are missing or out of date."""
+    """The line that installs these packages. It updates the package lists first, because those of a new machine are stale."""
     return f"sudo apt-get update && sudo apt-get install -y {' '.join(packages)}"

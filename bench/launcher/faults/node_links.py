@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 
-from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
 from bench.launcher.common.system_packages import install_command
 from bench.launcher.faults.connections import Connections, Flow, listening_ports
 from bench.launcher.faults.events import Event, Link
@@ -38,9 +38,11 @@ def check(shells: list[Shell]) -> None:
     def ask(shell: Shell) -> None:
         try:
             shell.run(scripts.check_network())
+        except SshFailed:
+            raise
         except LaunchError as error:
             needed = "links are changed with iptables and iproute2, as root or by sudo without a password"
-            cure = f"To install them on that node: {install_command('iptables', 'iproute2')}"
+            cure = f"If they are missing, install them on that node: {install_command('iptables', 'iproute2')}"
             raise UsageError(f"{error}; {needed}\n{cure}") from None
 
     on_all(shells, ask)

@@ -1,7 +1,7 @@
 """Finds the nodes of the CloudLab experiment that this machine belongs to.
 
 Two programs can tell them. `geni-get manifest` prints the experiment as XML. `tmcc hostnames` prints a line for each
-port on a LAN, so it does not know a node without a port:
+interface on a LAN, so it does not know a node without one:
 
     NAME=node1-link-1 IP=10.10.1.2 ALIASES='node1-0 node1'
 
@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from xml.etree import ElementTree
+from xml.etree.ElementTree import Element
 
 from bench.launcher.common.errors import LaunchError, reason
 from bench.launcher.common.terminal import note
@@ -27,19 +28,20 @@ TMCC = Path("/usr/local/etc/emulab/tmcc")
 # geni-get has no timeout of its own.
 DISCOVERY_SECS = 20
 _NUMBERED_NAME = re.compile(r"node-?([0-9]+)")
-# The first alias is the node's name and the number of the port. A node with several ports has the second alias only once.
+# The node's name comes from the first alias, NODE-INDEX, because its plain name is on only one of its lines.
 _TMCC_LINE = re.compile(r"^NAME=(?P<name>\S+) IP=(?P<address>\S+) ALIASES='(?P<node>\S+)-\d+[ ']", re.MULTILINE)
+# A manifest lists a remote dataset as a node of this type.
+_DATASET = "{*}sliver_type[@name='emulab-blockstore']"
 _LOCAL_CURE = "run on this machine alone with --local"
 
 
 @dataclass(frozen=True)
-class Port:
+class Interface:
     lan: str
     address: str | None
 
 
-# The ports of each node, by the node's name.
-Experiment = dict[str, list[Port]]
+InterfacesByNode = dict[str, list[Interface]]
 
 
 class _NoAnswer(Exception):
@@ -60,7 +62,7 @@ def discover(tmcc: Path = TMCC) -> tuple[Host, ...]:
     if left_out := [name for name in experiment if name not in used]:
         note(
             f"left out {', '.join(left_out)}: a run takes the nodes on a LAN whose names are like node0 or node-0. "
-            "To use other nodes, name all in a --hosts-file"
+            "To use other nodes, list all nodes in a --hosts-file"
         )
     if len(hosts) == 1:
         note(f"only {hosts[0].name} remains, so all programs run on this machine")
@@ -68,7 +70,7 @@ def discover(tmcc: Path = TMCC) -> tuple[Host, ...]:
     return hosts
 
 
-def usable_hosts(experiment: Experiment) -> tuple[Host, ...]:
+def usable_hosts(experiment: InterfacesByNode) -> tuple[Host, ...]:
     """The numbered nodes on a LAN, in the order of their numbers. Raises a LaunchError if there are none."""
     names = ", ".join(experiment)
     if not any(experiment.values()):
@@ -76,25 +78,28 @@ def usable_hosts(experiment: Experiment) -> tuple[Host, ...]:
             f"this experiment has no LAN between its nodes {names}, and a run must not use the public control network. "
             f"Start an experiment with a LAN, or {_LOCAL_CURE}"
         )
-    numbers = {name: int(match[1]) for name, ports in experiment.items() if ports and (match := _NUMBERED_NAME.fullmatch(name))}
+    numbers = {name: int(match[1]) for name, interfaces in experiment.items() if interfaces and (match := _NUMBERED_NAME.fullmatch(name))}
     if not numbers:
         raise LaunchError(
             f"this experiment's nodes are called {names}, and none on a LAN has a name like node0 or node-0. "
             f"Name them in a --hosts-file, or {_LOCAL_CURE}"
         )
-    lan_sizes = Counter(port.lan for name in numbers for port in experiment[name])
+    lan_sizes = Counter(interface.lan for name in numbers for interface in experiment[name])
     ordered = sorted(numbers, key=lambda name: (numbers[name], name))
     return tuple(Host(name, data_address=_data_address(experiment[name], lan_sizes)) for name in ordered)
 
 
-def _data_address(ports: list[Port], lan_sizes: Counter[str]) -> str | None:
-    """A node resolves its own name to its first port, which its peers may not reach. So of several LANs the largest counts."""
-    if len(ports) == 1:
+def _data_address(interfaces: list[Interface], lan_sizes: Counter[str]) -> str | None:
+    """The address on the LAN with the most numbered nodes; None for a node with a single interface.
+
+    The name would not do, because a node resolves its own name to its first interface, which its peers may not reach.
+    """
+    if len(interfaces) == 1:
         return None
-    return min(ports, key=lambda port: (-lan_sizes[port.lan], port.lan)).address
+    return min(interfaces, key=lambda interface: (-lan_sizes[interface.lan], interface.lan)).address
 
 
-def _ask_programs(tmcc: Path) -> Experiment:
+def _ask_programs(tmcc: Path) -> InterfacesByNode:
     """Empty on a machine that has neither program. Raises a LaunchError if none of its programs answers."""
     failures = []
     for name, argument, parse in (("geni-get", "manifest", parse_manifest), (str(tmcc), "hostnames", parse_hostnames)):
@@ -124,7 +129,7 @@ def _output(program: str, argument: str) -> str:
     return done.stdout
 
 
-def parse_manifest(text: str) -> Experiment:
+def parse_manifest(text: str) -> InterfacesByNode:
     """Reads the output of `geni-get manifest`. No error quotes a manifest, because a profile may put secrets into it."""
     # geni-get exits with 0 after an error of its server, and prints a NUL before the message.
     if text.startswith("\0"):
@@ -132,30 +137,38 @@ def parse_manifest(text: str) -> Experiment:
     try:
         root = ElementTree.fromstring(text.strip())
     except ElementTree.ParseError as error:
-        raise _NoAnswer(f"its output is no XML ({error})") from None
-    lans = {
-        reference.get("client_id"): link.get("client_id", "")
-        for link in root.iterfind("{*}link")
-        for reference in link.iterfind("{*}interface_ref")
-    }
-    experiment: Experiment = {}
-    for node in root.iterfind("{*}node"):
-        ports = experiment.setdefault(node.get("client_id", ""), [])
-        for interface in node.iterfind("{*}interface"):
-            if interface.get("client_id") in lans:
-                address = next((ip.get("address") for ip in interface.iterfind("{*}ip")), None)
-                ports.append(Port(lans[interface.get("client_id")], address))
-    if not experiment:
+        raise _NoAnswer(f"its output is not XML ({error})") from None
+    machines = [node for node in root.iterfind("{*}node") if node.find(_DATASET) is None]
+    if not machines:
         raise _NoAnswer("the manifest has no node")
-    return experiment
+    lans = _lans_between(machines, root.findall("{*}link"))
+    return {
+        node.get("client_id", ""): [
+            Interface(lan, next((ip.get("address") for ip in interface.iterfind("{*}ip")), None))
+            for interface in node.iterfind("{*}interface")
+            if (lan := lans.get(interface.get("client_id"))) is not None
+        ]
+        for node in machines
+    }
 
 
-def parse_hostnames(text: str) -> Experiment:
-    """Reads the output of `tmcc hostnames`. That is also empty after an error of its server, so it cannot prove a single node."""
-    experiment: Experiment = {}
+def _lans_between(machines: list[Element], links: list[Element]) -> dict[str | None, str]:
+    """The LAN of each interface, by the interface's id. A link from one machine to its dataset is no LAN."""
+    of_machines = {interface.get("client_id") for node in machines for interface in node.iterfind("{*}interface")}
+    lans: dict[str | None, str] = {}
+    for link in links:
+        members = of_machines & {reference.get("client_id") for reference in link.iterfind("{*}interface_ref")}
+        if len(members) > 1:
+            lans |= dict.fromkeys(members, link.get("client_id", ""))
+    return lans
+
+
+def parse_hostnames(text: str) -> InterfacesByNode:
+    """Reads the output of `tmcc hostnames`. Empty output is an error: tmcc prints nothing without a LAN, but also if its server fails."""
+    experiment: InterfacesByNode = {}
     for line in _TMCC_LINE.finditer(text):
         lan = line["name"].removeprefix(f"{line['node']}-")
-        experiment.setdefault(line["node"], []).append(Port(lan, line["address"]))
+        experiment.setdefault(line["node"], []).append(Interface(lan, line["address"]))
     if not experiment:
         raise _NoAnswer("it lists no node, as in an experiment without a LAN")
     return experiment

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from bench.launcher.common import system_packages
-from bench.launcher.common.errors import LaunchError, UsageError
+from bench.launcher.common.errors import LaunchError, PortInUse, UsageError
 from bench.launcher.machines import hardware, scripts, temp_directory
 from bench.launcher.machines.hardware import Hardware
 from bench.launcher.machines.nodes import Node
@@ -167,19 +167,19 @@ def require_program(shell: Shell, *names: str) -> None:
     if has_program(shell, *names):
         return
     (path,) = scripts.parse_output(shell.run(scripts.ask_programs([("printenv", "PATH")])))
-    package = system_packages.OF_STORES.get(names[0])
+    package = system_packages.STORE_PACKAGES.get(names[0])
     command = f"\nTo install it on that node: {system_packages.install_command(package)}" if package else ""
     raise UsageError(
         f"{shell.node.label}: {' or '.join(names)} is not in the PATH that commands get there ({path.strip()}): "
-        f"install it, or link it into one of these directories{command}"
+        f"install it as docs/other-stores.md says, or link it into one of these directories{command}"
     )
 
 
 def check_server_port(shell: Shell, address: str, port: int) -> None:
     if free_port(shell, address, [port]) is None:
-        raise LaunchError(
+        raise PortInUse(
             f"{shell.node.label}: something listens on {address}, port {port} already; stop it, or "
-            "choose another port with --server-args '-port P'"
+            "choose another port with --server-args '-port P'. After a reboot, a study's servers take up to 2 minutes to end"
         )
 
 

@@ -104,8 +104,8 @@ def unpack_store(directory: str) -> str:
 def await_end_of_input() -> str:
     """Keeps a connection open for as long as the launcher holds its input.
 
-    It prints empty lines as heartbeats. If the launcher's machine has rebooted, only data on the connection reveal that, and
-    sshd then ends all its sessions. Without them, a silent program would keep its port, and a cut link would stay cut, for hours.
+    It prints an empty line as a heartbeat. After a reboot of the launcher's machine, that write gets a TCP reset, and sshd ends
+    all sessions of the connection. Otherwise a silent program would keep its port, and a cut link would stay cut, for hours.
     """
     # The exit code of `read` is above 128 after its timeout.
     return _script(f"  while read -r -t {HEARTBEAT_SECS} || [ $? -gt 128 ]; do echo; done")

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from bench.launcher.common.errors import SSH_FAILURE, LaunchError, ScriptFailed, SshFailed, UsageError, reason
+from bench.launcher.common.errors import SSH_FAILURE, LaunchError, PortInUse, ScriptFailed, SshFailed, UsageError, reason
 from bench.launcher.common.signals import postponed
 from bench.launcher.machines import causes, scripts
 from bench.launcher.machines.nodes import Host, Node
@@ -172,7 +172,7 @@ def on_all(shells: list[Shell], action: Callable[[Shell], T], is_cleanup: bool =
     failures = [outcome for outcome in outcomes if isinstance(outcome, LaunchError)]
     if failures:
         message = "\n".join(causes.once_each(failures, [shell.node for shell in shells]))
-        for kind in (UsageError, SshFailed):
+        for kind in (UsageError, SshFailed, PortInUse):
             if any(isinstance(failure, kind) for failure in failures):
                 raise kind(message)
         raise LaunchError(message)

@@ -58,7 +58,8 @@ class StoreDescription:
     is_durable: bool = False  # whether acknowledged writes outlast a kill of all servers
     allows_stale_reads: bool = False  # whether a member may answer a get with an old value
     bridge: tuple[str, ...] = ()  # the command beside each client, which speaks `protocol` in place of the servers
-    system_program_names: tuple[str, ...] = ()  # of a known store's program, which the user installs on the nodes
+    # For a known store: the names that its executable may have. One of them must be in the PATH of each server's node.
+    system_program_names: tuple[str, ...] = ()
 
     def uses(self, *names: str) -> bool:
         return any(name in names for name in placeholders(self.command))

@@ -53,25 +53,24 @@ def missing_tools(cargo_version: str | None, has_compiler: bool, least_cargo: st
 
     `cargo_version` is the output of `cargo --version`.
     """
-    missing = []
-    found = re.search(r"\d+(\.\d+)+", cargo_version or "")
+    compiler_problem = None if has_compiler else f"a C compiler (cc) is missing: {install_command('build-essential')}"
+    return list(filter(None, [_cargo_problem(cargo_version, least_cargo), compiler_problem]))
+
+
+def _cargo_problem(version: str | None, least: str) -> str | None:
+    found = re.search(r"\d+(\.\d+)+", version or "")
     if found is None:
-        missing.append(f"cargo (Rust {least_cargo} or newer) is missing: {RUSTUP}")
-    elif _version(found[0]) < _version(least_cargo):
-        missing.append(
-            f"cargo {found[0]} is older than {least_cargo}: `rustup update stable`, or, where "
-            f"there is no rustup, {RUSTUP}"
-        )
-    if not has_compiler:
-        missing.append(f"a C compiler (cc) is missing: {install_command('build-essential')}")
-    return missing
+        return f"cargo (Rust {least} or newer) is missing: {RUSTUP}"
+    if _version(found[0]) < _version(least):
+        return f"cargo {found[0]} is older than {least}: `rustup update stable`, or, where there is no rustup, {RUSTUP}"
+    return None
 
 
 def _version(text: str) -> tuple[int, ...]:
     return tuple(int(part) for part in text.split("."))
 
 
-def prepare(builds: bool, draws: bool, no_report_flag: str) -> None:
+def require(builds: bool, draws: bool, no_report_flag: str) -> None:
     """Checks the tools for a build and for a report, and installs the report's packages. Call it before the first run.
 
     Raises a LaunchError that names all missing tools at once.
@@ -101,13 +100,13 @@ def _missing_build_tools() -> list[str]:
     """Puts rustup's cargo on PATH if the one there does not suffice."""
     least = least_cargo_version((CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"))
     version = _cargo_version()
-    if missing_tools(version, has_compiler=True, least_cargo=least):
+    if _cargo_problem(version, least):
         # rustup changes PATH only for later logins, and not for every shell.
         cargo_home = os.environ.get("CARGO_HOME") or os.path.expanduser("~/.cargo")
         os.environ["PATH"] = f"{cargo_home}/bin:{os.environ.get('PATH', os.defpath)}"
         version = _cargo_version()
     missing = missing_tools(version, shutil.which("cc") is not None, least)
-    if missing_tools(version, has_compiler=True, least_cargo=least) and not shutil.which("curl"):
+    if _cargo_problem(version, least) and not shutil.which("curl"):
         missing.insert(0, f"curl, which downloads Rust, is missing: {install_command('curl')}")
     return missing
 
@@ -203,28 +202,28 @@ def _python(venv: Path) -> Path:
     return venv / "bin" / "python"
 
 
-def _stamp(venv: Path, requirements: Path) -> Path:
+def _installed_marker(venv: Path, requirements: Path) -> Path:
     return venv / f"installed-{hashlib.sha256(requirements.read_bytes()).hexdigest()[:16]}"
 
 
-def _fault(venv: Path) -> str:
+def _venv_problem(venv: Path) -> str:
     """The reason that the environment's Python is not usable, or nothing."""
     return _run_quietly([str(_python(venv)), "-I", "-c", VENV_CHECK])
 
 
 def _has_requirements(venv: Path, requirements: Path) -> bool:
-    return _stamp(venv, requirements).exists() and not _fault(venv)
+    return _installed_marker(venv, requirements).exists() and not _venv_problem(venv)
 
 
 def _make_venv(venv: Path) -> None:
     """Makes an environment with pip. It keeps the packages of a usable one."""
-    fault = _fault(venv)
-    if fault and venv.is_symlink() and any(venv.glob("*")):
-        raise LaunchError(f"{venv} is a link to {venv.resolve()}, whose Python is not usable ({fault}): remove the link")
-    if fault and venv.exists():
+    problem = _venv_problem(venv)
+    if problem and venv.is_symlink() and any(venv.glob("*")):
+        raise LaunchError(f"{venv} is a link to {venv.resolve()}, whose Python is not usable ({problem}): remove the link")
+    if problem and venv.exists():
         note(f"{venv} belongs to a Python that is gone or too old: making it anew")
     # A usable one may lack pip. Its own Python adds that, because another one would leave a mixture of both.
-    make = [sys.executable, "-m", "venv", "--clear"] if fault else [str(_python(venv)), "-m", "venv"]
+    make = [sys.executable, "-m", "venv", "--clear"] if problem else [str(_python(venv)), "-m", "venv"]
     if failure := _run_quietly([*make, str(venv.resolve())]):
         raise LaunchError(
             f"the virtual environment {venv} could not be made ({failure})\n"
@@ -244,7 +243,7 @@ def _install(requirements: Path, venv: Path) -> None:
             f"{names} could not be installed; by hand: {python} -m pip install -r {requirements}\n"
             f"{failed}"
         )
-    _stamp(venv, requirements).touch()
+    _installed_marker(venv, requirements).touch()
 
 
 def package_names(requirements: str) -> list[str]:

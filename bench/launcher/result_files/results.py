@@ -152,6 +152,13 @@ def add_to_summary(run_dir: Path, name: str, value: object) -> None:
     write_whole(path, json.dumps(summary | {name: value}, indent=2) + "\n")
 
 
+def sync(run_dir: Path) -> None:
+    """Writes a run's files to the disk. Otherwise a loss of power could empty them after a study has recorded the run as done."""
+    for path in filter(Path.is_file, run_dir.glob("*")):
+        with path.open("rb") as file:
+            os.fsync(file.fileno())
+
+
 def draw(python: Path, checkout: Path, run_dir: Path) -> bool:
     """Draws the figures and creates report.html. Returns whether that worked; errors have been printed."""
     command = [str(python), "-m", "plots.report", str(run_dir)]

@@ -18,7 +18,7 @@
 - `exit_code` of a node is null until the launcher has seen its program end.
 - `node` and `role` of a failure are null if it concerns the whole run.
 - `recheck` exists only after the launcher has tried a store through a new bridge.
-- `kind` of a failure is `ssh`, `timeout`, `invalid` (a client's verdict), `launcher`, or one of those in
+- `kind` of a failure is `ssh`, `port-in-use`, `timeout`, `invalid` (a client's verdict), `launcher`, or one of those in
 common/cli/src/failure.rs. A program's failure also has the further keys of its kind.
 - `status_begin` and `status_end` name files in the same directory once these exist. The files contain the output of
 `batchkv-admin status --json`.

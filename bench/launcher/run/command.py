@@ -34,7 +34,7 @@ def run(argv: list[str]) -> int:
         for host in preparation.find_hosts(config):
             say(host.login_and_port)
         return 0
-    tools.prepare(config.needs_build, config.plots, no_report_flag="--no-plots")
+    tools.require(config.needs_build, config.plots, no_report_flag="--no-plots")
     if config.isolate and os.geteuid() != 0:
         return run_in_user_namespace(config, argv)
     start = kubernetes.run if config.kubernetes else launch.run

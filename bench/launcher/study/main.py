@@ -82,8 +82,8 @@ def durability(typed: Arguments) -> int:
     quick = ["--quick"] if typed.quick else []
     directory = typed.studies / ("durability-quick" if quick else "durability")
     directory.mkdir(parents=True, exist_ok=True)
-    logout.announce("a second on a fast disk" if quick else "3 minutes on a fast disk")
     tools.check_tools()
+    logout.announce("a second on a fast disk" if quick else "3 minutes on a fast disk")
     table = directory / "results.csv"
     program = tools.build(["batchkv-bench"]) / "batchkv-bench"
     words = ["durability", "--directory", str(directory), "--output", str(table), *quick]

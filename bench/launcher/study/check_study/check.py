@@ -115,9 +115,9 @@ class Check(Series):
         possible = [load for load in loads.loads(self._subject) if not load.obstacle]
         return [self._request(load, number) for number in self._rounds() for load in possible]
 
-    def check_nodes(self, planned: list[Request]) -> None:
+    def check_node_software(self, planned: list[Request]) -> None:
         """Only the first load must be possible. On nodes without root or iptables, the load `cut` counts as not tried."""
-        super().check_nodes(planned[:1])
+        super().check_node_software(planned[:1])
 
     def check(self, planned: list[Request]) -> None:
         """Checks only the first load's flags. If those of a later load are refused, it counts as not tried."""

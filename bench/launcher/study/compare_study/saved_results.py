@@ -232,7 +232,7 @@ def main(a: Path, b: Path, options: Options, argv: list[str]) -> int:
     if options.dry_run:
         note("Both sides are saved results, so there is no run.")
         return 0
-    tools.prepare(builds=False, draws=not options.no_report, no_report_flag="--no-report")
+    tools.require(builds=False, draws=not options.no_report, no_report_flag="--no-report")
     directory = new_directory(options.studies, options.name or "compare")
     head = {"format_version": FORMAT_VERSION, "command": command, "sides": sides, "in_turns": False}
     write_whole(directory / FILE, json.dumps(head | content, indent=1) + "\n")

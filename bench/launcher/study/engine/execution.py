@@ -105,6 +105,7 @@ class Execution:
     def outcome(self, exceeded_secs: float | None = None) -> Outcome:
         """`exceeded_secs` is the time limit, if that has ended the run."""
         results.add_to_summary(self._logs / "latest", "programs", self._digests)
+        results.sync(self._logs / "latest")
         if exceeded_secs is not None:
             output = (self._logs / OUTPUT).read_text(encoding="utf-8", errors="replace")
             hints = [line for line in output.splitlines() if line.startswith(terminal.HINT)]

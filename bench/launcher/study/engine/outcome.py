@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.launcher.common.errors import SshFailed, UsageError
+from bench.launcher.common.errors import PortInUse, SshFailed, UsageError
 from bench.launcher.result_files import run_record
 from plots import older_programs
 from plots.summary import Summary
@@ -64,11 +64,13 @@ class Outcome:
         return (joined if message in joined else f"{joined}: {message}").replace("\n", " ")
 
     def require_result(self) -> None:
-        """Raises an error if the run says nothing about the store, because its flags are refused or ssh has failed."""
+        """Raises an error if the run says nothing about the store, because of its flags, of ssh, or of a port in use."""
         if self.exit_code == UsageError.exit_code:
             raise UsageError(f"the flags of a run are refused: {self.reason}")
         if lost := self.failure(SshFailed.kind):
             raise SshFailed(lost.get("message") or lost["reason"])
+        if taken := self.failure(PortInUse.kind):
+            raise PortInUse(taken["reason"])
 
     def judge(self) -> tuple[str, str | None]:
         """The client's verdict, or FAILED with the reason.

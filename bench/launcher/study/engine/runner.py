@@ -84,7 +84,7 @@ class Runner:
             config = preparation.prepare(kinds.choose(config))[0].config
         return flags.client_settings(config)
 
-    def check_nodes(self, requests: list[Request]) -> None:
+    def check_node_software(self, requests: list[Request]) -> None:
         """Raises a UsageError if a node lacks a program for one of these runs. Another launcher has its own needs."""
         configs = [parse(request.words) for request in requests if not (request.commit_launcher or self.options.launcher)]
         deployments = [kinds.choose(config) for config in configs if not config.kubernetes]

@@ -51,9 +51,9 @@ class Study(ABC):
         is_own = launcher is None or launcher.resolve() == installation.LAUNCHER
         return logout.connected([parse(request.words) for request in planned if is_own])
 
-    def check_nodes(self, planned: list[Request]) -> None:
+    def check_node_software(self, planned: list[Request]) -> None:
         """Raises a UsageError if a node lacks a program that one of the runs needs."""
-        self.runner.check_nodes(planned)
+        self.runner.check_node_software(planned)
 
     def duration(self, planned: list[Request]) -> str:
         return duration(sum(time_estimate.of_run(request.words) + (self.options.pause or 0) for request in planned))
@@ -101,8 +101,8 @@ def execute(study: Study) -> int:
         try:
             at_the_end.enter_context(study.connected(planned))
             # The user may log out after the announcement, and would then miss these errors.
-            tools.prepare(any(map(study.runner.needs_build, planned)), not study.options.no_report, "--no-report")
-            study.check_nodes(planned)
+            tools.require(any(map(study.runner.needs_build, planned)), not study.options.no_report, "--no-report")
+            study.check_node_software(planned)
             if planned:
                 logout.announce(study.duration(planned))
             study.begin(planned)

@@ -189,10 +189,10 @@ class Stores(Series):
         nodes = [Node(index, "client" if host is hosts[-1] else "server", host) for index, host in enumerate(hosts)]
         return ssh_masters.opened(nodes, self._ssh_options)
 
-    def check_nodes(self, planned: list[Request]) -> None:
+    def check_node_software(self, planned: list[Request]) -> None:
         """Only the named stores must be installed. `check` chooses the others among those that are."""
         names = {each.name for each in self._named.values()}
-        super().check_nodes([request for request, row in zip(planned, self._rows) if row.store.name in names])
+        super().check_node_software([request for request, row in zip(planned, self._rows) if row.store.name in names])
 
     def duration(self, planned: list[Request]) -> str:
         run_secs = time_estimate.of_run(self.flags)

@@ -51,9 +51,17 @@ def test_missing_packages_of_the_report_name_the_flag_that_needs_none(tmp_path: 
     monkeypatch.setattr(tools, "VENV", tmp_path / "venv")
     monkeypatch.setattr(tools, "_run_quietly", lambda command: "offline" * ("pip" in command))
     with pytest.raises(LaunchError, match=r"(?s)matplotlib.* could not be installed.*offline.*--no-plots"):
-        tools.prepare(builds=False, draws=True, no_report_flag="--no-plots")
+        tools.require(builds=False, draws=True, no_report_flag="--no-plots")
     monkeypatch.setenv("PATH", str(tmp_path))
-    tools.prepare(builds=False, draws=False, no_report_flag="--no-plots")
+    tools.require(builds=False, draws=False, no_report_flag="--no-plots")
+
+
+def test_curl_is_named_before_the_line_that_needs_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("PATH", "CARGO_HOME"):
+        monkeypatch.setenv(name, str(tmp_path))
+    monkeypatch.delenv("SUDO_UID", raising=False)
+    with pytest.raises(LaunchError, match=r"install -y curl\ncargo .* is missing: curl "):
+        tools.check_tools()
 
 
 def test_least_version_comes_from_the_manifest() -> None:

@@ -23,5 +23,5 @@ def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> MockRuns:
     monkeypatch.setattr(Runner, "check", lambda _, request: flags.client_settings(parse(request.words)))
     monkeypatch.setattr(queries, "takes", lambda *_: True)
     monkeypatch.setattr(idle, "measure", lambda *_, **__: "idle")
-    monkeypatch.setattr(Runner, "check_nodes", lambda *_: None)
+    monkeypatch.setattr(Runner, "check_node_software", lambda *_: None)
     return mock
