@@ -88,7 +88,7 @@ install_packages() {
 install_rust() {
     local tested
     tested=$(sed -n 's/^tested-rust = "\(.*\)"/\1/p' Cargo.toml)
-    if ! as_user "$home/.cargo/bin/cargo" --version; then
+    if ! as_user "$home/.cargo/bin/cargo" --version 2>/dev/null; then
         curl --proto '=https' --tlsv1.2 -sSf --retry 5 https://sh.rustup.rs |
             as_user sh -s -- -y --no-modify-path --default-toolchain "$tested" --profile minimal --component clippy,rustfmt
     fi
@@ -108,7 +108,7 @@ set_up() {
     set_up_ssh
     install_packages
     install_rust
-    echo "setup.sh: $(hostname -s) is ready for $user"
+    echo "setup.sh: $(hostname -s) is ready for $user, $(date)"
 }
 
 if [ "$(id -u)" != 0 ] || ! command -v geni-get >/dev/null; then

@@ -210,7 +210,7 @@ def test_the_pages_study_is_resumed_after_a_reboot(ours: Experiment, is_orderly:
     await_no_process(ours)
     assert verdicts(ours, "course") == ["VALID"] * 4 and rows(ours, "course")[:2] == earlier
     assert "report: " in ours.laptop.run(f"{ssh} {tail}")
-    assert "<html" in ours.laptop.run(f"cd; {copy}; cat course/report.html")
+    assert "<html" in ours.laptop.run(f"cd; {copy}; cat logs/latest/summary.json >/dev/null; cat studies/course/report.html")
 
 
 def test_a_reset_of_the_first_node_ends_a_studys_silent_programs_on_the_others(cloud: Experiment) -> None:
@@ -287,6 +287,14 @@ def test_a_server_with_two_links_listens_on_the_common_lan(start: Start, asked: 
     said = login.run(f"./run-cluster.sh {TIMES} {SMALL} --no-plots")
     assert said.count("left out monitor") == 1 and "over ssh" in said
     assert "ready 10.10.2.1:8080" in cloud.nodes[0].run(f"cat {CLONE}/logs/latest/kvsserver-node0.log")
+    login.log_out()
+
+
+def test_a_login_on_a_node_outside_the_lan_is_told_where_to_log_in(start: Start) -> None:
+    cloud = prepared(start(Topology(("node0", "node1", "node2"), {"link-1": ("node1", "node2")})))
+    login = log_in(cloud, forwards_agent=True)
+    said = login.run("./run-cluster.sh --no-plots", code=1)
+    assert "left out node0" in said and said.count("log in to a node on the same LAN") == 1, said
     login.log_out()
 
 
