@@ -10,7 +10,15 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from bench.launcher.common.errors import SSH_FAILURE, LaunchError, PortInUse, ScriptFailed, SshFailed, UsageError, reason
+from bench.launcher.common.errors import (
+    SSH_FAILURE,
+    LaunchError,
+    PortInUse,
+    ScriptFailed,
+    SshFailed,
+    UsageError,
+    reason,
+)
 from bench.launcher.common.signals import postponed
 from bench.launcher.machines import causes, scripts
 from bench.launcher.machines.nodes import Host, Node
