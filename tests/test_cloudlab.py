@@ -290,14 +290,6 @@ def test_a_server_with_two_links_listens_on_the_common_lan(start: Start, asked: 
     login.log_out()
 
 
-def test_a_login_on_a_node_outside_the_lan_is_told_where_to_log_in(start: Start) -> None:
-    cloud = prepared(start(Topology(("node0", "node1", "node2"), {"link-1": ("node1", "node2")})))
-    login = log_in(cloud, forwards_agent=True)
-    said = login.run("./run-cluster.sh --no-plots", code=1)
-    assert "left out node0" in said and said.count("log in to a node on the same LAN") == 1, said
-    login.log_out()
-
-
 def test_the_bytes_of_a_stacked_device_count_once(cloud: Experiment) -> None:
     # Like a VLAN, a macvlan sends through its parent. Not every kernel has VLANs.
     for node, port in zip(cloud.nodes, cloud.settings.topology.ports):

@@ -51,7 +51,8 @@ class Programs:
 
 
 @pytest.fixture
-def programs(tmp_path: Path) -> Iterator[Programs]:
+def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Programs]:
+    monkeypatch.setattr(cloudlab.socket, "gethostname", lambda: emulab.host_name("node0"))
     os.environ["PATH"] = str(tmp_path)
     yield Programs(tmp_path)
     cloudlab.discover.cache_clear()
@@ -134,6 +135,18 @@ def test_each_node_that_is_left_out_is_named_once(
 def test_a_node_without_a_lan_is_left_out(programs: Programs, capsys: pytest.CaptureFixture) -> None:
     programs.describe(Topology(("node0", "node1", "node2"), {"lan": ("node0", "node2")}))
     assert programs.names() == ["node0", "node2"] and "left out node1:" in capsys.readouterr().err
+
+
+def test_a_login_on_a_node_without_a_lan_is_told_where_to_log_in(programs: Programs) -> None:
+    programs.describe(Topology(("node0", "node1", "node2"), {"lan": ("node1", "node2")}))
+    with pytest.raises(LaunchError, match=r"this node, node0, is on no LAN.*Log in to node1"):
+        programs.discover()
+
+
+@each_program
+def test_a_node_whose_first_link_leads_to_a_dataset_uses_the_lan(programs: Programs, asked: str) -> None:
+    programs.describe(Topology(("node0", "node1", "data"), {"a": ("node0", "data"), "lan": ("node0", "node1")}, ("data",)), asked)
+    assert programs.discover() == (Host("node0", data_address="10.10.2.1"), Host("node1"))
 
 
 def test_a_dataset_is_no_node_and_its_link_no_lan(programs: Programs) -> None:

@@ -48,7 +48,7 @@ class Port:
 class Topology:
     nodes: tuple[str, ...]
     lans: dict[str, tuple[str, ...]]  # the nodes of each LAN; a node's ports have the same order
-    datasets: tuple[str, ...] = ()  # the nodes that are remote datasets (protogeni/lib/GeniCM.pm.in); only the manifest shows them
+    datasets: tuple[str, ...] = ()  # the nodes that are remote datasets (protogeni/lib/GeniCM.pm.in); only the manifest has their type
 
     @staticmethod
     def on_one_lan(*nodes: str, lan: str = "link-1") -> Topology:

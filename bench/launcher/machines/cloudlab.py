@@ -5,20 +5,20 @@ interface on a LAN, so it does not know a node without one:
 
     NAME=node1-link-1 IP=10.10.1.2 ALIASES='node1-0 node1'
 
-Never call `geni-get -a`. Its output is no valid JSON, and it has the experiment's private keys.
+Never call `geni-get -a`. Its output is not valid JSON, and it has the experiment's private keys.
 """
 
 from __future__ import annotations
 
 import re
 import shutil
+import socket
 import subprocess
 from collections import Counter
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from xml.etree import ElementTree
-from xml.etree.ElementTree import Element
 
 from bench.launcher.common.errors import LaunchError, reason
 from bench.launcher.common.terminal import note
@@ -71,14 +71,15 @@ def discover(tmcc: Path = TMCC) -> tuple[Host, ...]:
 
 
 def usable_hosts(experiment: InterfacesByNode) -> tuple[Host, ...]:
-    """The numbered nodes on a LAN, in the order of their numbers. Raises a LaunchError if there are none."""
+    """The numbered nodes on a LAN, in the order of their numbers. Raises a LaunchError if this machine can reach none."""
     names = ", ".join(experiment)
-    if not any(experiment.values()):
+    connected = _nodes_on_a_lan(experiment)
+    if not connected:
         raise LaunchError(
             f"this experiment has no LAN between its nodes {names}, and a run must not use the public control network. "
             f"Start an experiment with a LAN, or {_LOCAL_CURE}"
         )
-    numbers = {name: int(match[1]) for name, interfaces in experiment.items() if interfaces and (match := _NUMBERED_NAME.fullmatch(name))}
+    numbers = {name: int(match[1]) for name in connected if (match := _NUMBERED_NAME.fullmatch(name))}
     if not numbers:
         raise LaunchError(
             f"this experiment's nodes are called {names}, and none on a LAN has a name like node0 or node-0. "
@@ -86,7 +87,16 @@ def usable_hosts(experiment: InterfacesByNode) -> tuple[Host, ...]:
         )
     lan_sizes = Counter(interface.lan for name in numbers for interface in experiment[name])
     ordered = sorted(numbers, key=lambda name: (numbers[name], name))
+    this_node = socket.gethostname().partition(".")[0]
+    if len(ordered) > 1 and this_node in experiment.keys() - connected:
+        raise LaunchError(f"this node, {this_node}, is on no LAN, so it cannot reach the others. Log in to {ordered[0]}, or {_LOCAL_CURE}")
     return tuple(Host(name, data_address=_data_address(experiment[name], lan_sizes)) for name in ordered)
+
+
+def _nodes_on_a_lan(experiment: InterfacesByNode) -> set[str]:
+    """A link with a single machine, such as that to its dataset, is no LAN."""
+    sizes = Counter(interface.lan for interfaces in experiment.values() for interface in interfaces)
+    return {name for name, interfaces in experiment.items() if any(sizes[interface.lan] > 1 for interface in interfaces)}
 
 
 def _data_address(interfaces: list[Interface], lan_sizes: Counter[str]) -> str | None:
@@ -141,26 +151,19 @@ def parse_manifest(text: str) -> InterfacesByNode:
     machines = [node for node in root.iterfind("{*}node") if node.find(_DATASET) is None]
     if not machines:
         raise _NoAnswer("the manifest has no node")
-    lans = _lans_between(machines, root.findall("{*}link"))
+    links = {
+        reference.get("client_id"): link.get("client_id", "")
+        for link in root.iterfind("{*}link")
+        for reference in link.iterfind("{*}interface_ref")
+    }
     return {
         node.get("client_id", ""): [
-            Interface(lan, next((ip.get("address") for ip in interface.iterfind("{*}ip")), None))
+            Interface(links[interface.get("client_id")], next((ip.get("address") for ip in interface.iterfind("{*}ip")), None))
             for interface in node.iterfind("{*}interface")
-            if (lan := lans.get(interface.get("client_id"))) is not None
+            if interface.get("client_id") in links
         ]
         for node in machines
     }
-
-
-def _lans_between(machines: list[Element], links: list[Element]) -> dict[str | None, str]:
-    """The LAN of each interface, by the interface's id. A link from one machine to its dataset is no LAN."""
-    of_machines = {interface.get("client_id") for node in machines for interface in node.iterfind("{*}interface")}
-    lans: dict[str | None, str] = {}
-    for link in links:
-        members = of_machines & {reference.get("client_id") for reference in link.iterfind("{*}interface_ref")}
-        if len(members) > 1:
-            lans |= dict.fromkeys(members, link.get("client_id", ""))
-    return lans
 
 
 def parse_hostnames(text: str) -> InterfacesByNode:

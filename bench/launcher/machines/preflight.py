@@ -179,7 +179,7 @@ def check_server_port(shell: Shell, address: str, port: int) -> None:
     if free_port(shell, address, [port]) is None:
         raise PortInUse(
             f"{shell.node.label}: something listens on {address}, port {port} already; stop it, or "
-            "choose another port with --server-args '-port P'. After a reboot, a study's servers take up to 2 minutes to end"
+            "choose another port with --server-args '-port P'"
         )
 
 

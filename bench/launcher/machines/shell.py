@@ -109,8 +109,6 @@ def _ssh_cure(host: Host, complaint: str) -> str:
             f"{command} must work without a password. On CloudLab the usual cause is a login without agent forwarding: "
             "log in again with `ssh -A`."
         )
-    if "Network is unreachable" in complaint:
-        return f"{command} must work, but this machine has no route to that node. On CloudLab, log in to a node on the same LAN."
     if "kex_exchange_identification" in complaint:
         return f"{command} must work: check that the node and any jump host are up, and `MaxStartups` of their sshd."
     return f"{command} must work: check the node's name and ssh port, and that it is up."

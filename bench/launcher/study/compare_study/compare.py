@@ -36,7 +36,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from bench.launcher.command_line import properties
-from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
+from bench.launcher.common.errors import LaunchError, PortInUse, SshFailed, UsageError
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say
 from bench.launcher.study.analysis import default_load, description, turns_page
@@ -185,7 +185,7 @@ class Compare(Series):
             return
         try:
             self._probe(bounded, "probe-in-flight")
-        except SshFailed:
+        except (PortInUse, SshFailed):
             raise
         except LaunchError as error:
             say(f"the load cannot be made equal: {error}")

@@ -70,7 +70,7 @@ class Outcome:
         if lost := self.failure(SshFailed.kind):
             raise SshFailed(lost.get("message") or lost["reason"])
         if taken := self.failure(PortInUse.kind):
-            raise PortInUse(taken["reason"])
+            raise PortInUse(f"{taken['reason']}\nAfter a reboot, wait instead: the interrupted run's servers end within 2 minutes.")
 
     def judge(self) -> tuple[str, str | None]:
         """The client's verdict, or FAILED with the reason.
