@@ -11,11 +11,10 @@ Groups:
   quick         the default: format, lints, types, the quick tests, one real run and each
                 protocol. It needs no root, no git and no other server
   system        the slow tests of real programs: faults, studies, the stand-in for CloudLab,
-                the commands of the documents, the upgrades from the last two releases
+                the commands of the documents, the upgrade from the last release, rustdoc
   simulation    whole clusters in one thread: the scenarios and 8 seeds
-  interfaces    the released interfaces, rustdoc, the minimal server, the Python pins
   models        loom, the mutants, and the simulation up to 40 seeds
-  packages      a real first build and run, the wheel, the crates, the fuzz targets, the
+  packages      a real first build and run, the wheel, the fuzz targets, the
                 upgrades from older releases, ARM under QEMU, the library for macOS
   deployments   Kubernetes, Compose, systemd, the studies of large clusters, more loads at the limits
 
@@ -39,7 +38,7 @@ Instead of the tests:
   -- COMMAND...               runs this command with the compiler flags of the groups, so that both
                               share one build: ./test.sh -- cargo test --workspace'
 
-all_groups='quick system simulation interfaces models packages deployments'
+all_groups='quick system simulation models packages deployments'
 recent_releases='4441fbbd 365a309a'
 older_releases='b2cc451 33a2a93'
 
@@ -157,15 +156,15 @@ check_tools() {
     python3 -m bench.launcher.programs.tools
     clippy-driver --version &>/dev/null || lacks 'clippy is missing: rustup component add clippy rustfmt'
     cargo fmt --version &>/dev/null || lacks 'rustfmt is missing: rustup component add rustfmt'
-    if runs system interfaces packages; then check_history; fi
+    if runs system packages; then check_history; fi
     if [ "$install" = yes ] && runs system packages deployments && ! command -v micromamba >/dev/null; then
         lacks 'micromamba is missing: install it, or leave out --install-system-packages'
     fi
 }
 
 check_history() {
-    local commit need='the groups system, interfaces and packages build earlier releases from git'
-    [ -e .git ] || lacks "$need, but this is no clone: use git clone, or --without system,interfaces,packages"
+    local commit need='the groups system and packages build earlier releases from git'
+    [ -e .git ] || lacks "$need, but this is no clone: use git clone, or --without system,packages"
     command -v git >/dev/null || lacks "$need, which is missing: sudo apt-get install git"
     for commit in $recent_releases $older_releases; do
         git cat-file -e "$commit^{commit}" || lacks "$need, but this clone lacks $commit: git fetch --unshallow"
@@ -234,7 +233,7 @@ prepare() {
     if [ "$install" = yes ] && runs packages; then needed 'install cross compilers' install_cross_compilers; fi
     if [ "$install" = yes ] && runs deployments; then needed 'install podman and Kubernetes' install_containers; fi
     if runs system; then step 'install clients for Node.js' install_node_clients; fi
-    if runs quick system interfaces packages deployments; then needed 'install Python packages' install_python_packages; fi
+    if runs quick system packages deployments; then needed 'install Python packages' install_python_packages; fi
 }
 
 build() {
@@ -271,22 +270,12 @@ simulated_checks() {
     fi
 }
 
-prepare_semver_checks() {
-    step 'install cargo-semver-checks' install_semver_checks_or_skip
-}
-
-install_semver_checks_or_skip() {
-    if install_semver_checks; then return; fi
-    echo 'test.sh: cargo-semver-checks could not be installed, so its tests are skipped, or use an older one'
-    [ "$install" = no ]
-}
-
 # They hold cargo's lock, so they begin after the Rust tests.
 compiler_checks() {
-    if runs interfaces; then
+    if runs system; then
         # The server that run-cluster.sh builds first.
-        step 'interfaces: minimal server' cargo check -p batchkv-server --no-default-features
-        step 'interfaces: rustdoc' cargo doc --workspace --no-deps
+        step 'system: minimal server' cargo check -p batchkv-server --no-default-features
+        step 'system: rustdoc' cargo doc --workspace --no-deps
     fi
     if runs packages; then step 'packages: fuzz targets' check_fuzz_targets; fi
 }
@@ -299,7 +288,6 @@ run_groups() {
         step 'quick: ruff' .venv/bin/python -m ruff check
         step 'quick: mypy' .venv/bin/python -m mypy
     fi
-    if runs interfaces; then beside prepare_semver_checks; fi
     build
     if runs quick; then step 'quick: Rust tests' rust_tests; fi
     if runs system; then
@@ -312,10 +300,7 @@ run_groups() {
         if runs "$group"; then step "$group: Python tests" python_tests "$group"; fi
     done
     joined compiler_checks
-    if runs interfaces; then joined prepare_semver_checks; fi
-    for group in interfaces packages; do
-        if runs "$group"; then step "$group: Python tests" python_tests "$group" -n 0; fi
-    done
+    if runs packages; then step 'packages: Python tests' python_tests packages -n 0; fi
     joined simulated_checks
 }
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 # The first of these marks that a test has decides.
-GROUP_OF_MARK = {"interfaces": "interfaces", "packages": "packages", "deployments": "deployments", "full": "system"}
+GROUP_OF_MARK = {"packages": "packages", "deployments": "deployments", "full": "system"}
 UNMARKED = "quick"
 FILE_MARKED_FULL = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.full(,|$)", re.MULTILINE)
 

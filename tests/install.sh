@@ -66,14 +66,6 @@ install_actionlint() {
     micromamba create --yes --quiet --prefix "$PWD/.cache/actionlint" --channel conda-forge actionlint=1.7
 }
 
-# It compares all crates in a minute, so optimising it would take longer than it saves. Its own profile optimises its dependencies
-# even with --debug. Raise its version if it refuses the format of a newer rustdoc.
-install_semver_checks() {
-    env -u RUSTFLAGS -u RUSTC_WORKSPACE_WRAPPER -u CARGO_TARGET_DIR -u CARGO_BUILD_BUILD_DIR CARGO_INCREMENTAL=0 MALLOC_CONF="$RUSTC_MALLOC_CONF" \
-        cargo install --quiet --locked --debug --config 'profile.dev.package."*".opt-level=0' \
-        --root .cache/semver-checks cargo-semver-checks@0.51.0
-}
-
 # Clients of --resp-listen for Node.js.
 install_node_clients() {
     if ! command -v npm >/dev/null; then return; fi

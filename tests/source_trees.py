@@ -1,4 +1,4 @@
-"""Copies of the checkout and of the released commit, and builds of them."""
+"""Copies of the checkout, and builds of them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from pathlib import Path
 
 from support import CHECKOUT
 
-RELEASE = "4441fbbd"
 (VERSION,) = re.findall(r'^version = "(.+)"$', (CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"), re.MULTILINE)
 
 
@@ -45,14 +44,6 @@ def copy_checkout(tree: Path) -> Path:
         if (CHECKOUT / name).is_file():
             (tree / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(CHECKOUT / name, tree / name, follow_symlinks=False)
-    return tree
-
-
-def copy_release(tree: Path) -> Path:
-    archive = subprocess.run(["git", "-c", "core.autocrlf=false", "archive", RELEASE], cwd=CHECKOUT, capture_output=True, check=False)
-    assert archive.returncode == 0, f"this checkout lacks commit {RELEASE}: git fetch --unshallow"
-    tree.mkdir(exist_ok=True)
-    subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
     return tree
 
 

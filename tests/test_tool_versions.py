@@ -44,14 +44,12 @@ def test_the_image_needs_no_buildkit() -> None:
 
 
 @pytest.mark.full
-@pytest.mark.interfaces
 @pytest.mark.parametrize("python", [OLDEST_PYTHON, NEWEST_PYTHON])
 def test_the_pins_resolve(python: str) -> None:
     assert "matplotlib==" in resolve(python, "plots/requirements.txt", "tests/requirements.txt")
 
 
 @pytest.mark.full
-@pytest.mark.interfaces
 def test_a_pin_for_a_newer_python_is_noticed(tmp_path: Path) -> None:
     (tmp_path / "requirements.txt").write_text("redis==8.2.1\n")
     assert "Python>=3.11" in resolve("3.10", tmp_path / "requirements.txt", code=1)

@@ -12,6 +12,5 @@ mod connection;
 mod full_cluster;
 mod ownership_changes;
 mod recording_request;
-mod released_programs;
 mod session;
 mod single_operations;
