@@ -6,6 +6,7 @@
 //! 1. `key 0` to `key 29` were put as `first N`, and `large` repeatedly until a checkpoint was written.
 //! 2. Every third key was put again as `second N`, and `key 1`, `key 8`, `key 15`, `key 22` and `key 29` were deleted.
 //! 3. The server was killed; or it was stopped and started again, and `key 30` was put as `third 30`.
+//!    The clusters of three members got `key 30` without that restart, and then all their members were stopped at once.
 //!
 //! 33a2a93 and later releases also wrote these records, with the prefix `early ` in step 1 and `late ` in step 2: `lasting` expires in the year
 //! 2100, `version` holds the version of `lasting`, `expired` lived for up to five minutes, and `counter` was incremented by 5.
@@ -17,7 +18,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use batchkv_client::{Batch, Client, Expiry, Outcome, Update, UpdateOutcome, When};
 
-use crate::common::cluster::{patient, update_when_upgraded};
+use crate::common::cluster::{is_whole, patient, until, update_when_upgraded};
 use crate::common::running::runtime;
 use crate::common::{Server, TIMEOUT, admin, directory, exclusive_address};
 
@@ -119,7 +120,9 @@ async fn check_updated_records(client: &Client, name: &str, versions: Versions) 
 
 /// Counts this start, and gives an old record a deadline at the first one. Returns that record.
 async fn update(client: &Client, start: i64) -> UpdateOutcome {
-    let version = client.update("key 2", Update::get()).await.unwrap().version;
+    let version = update_when_upgraded(client, b"key 2", Update::get())
+        .await
+        .version;
     let expire = Update::get()
         .expiry(Expiry::KeepOrIn(86_400_000))
         .when(When::Version(version));
@@ -168,6 +171,8 @@ fn a_servers_directory_of_an_earlier_program_is_whole() {
     open("365a309a-static-backup", &[]);
     open("4441fbbd-static-killed", &[]);
     open("4441fbbd-static-backup", &[]);
+    open("ba81260d-static-killed", &[]);
+    open("ba81260d-static-backup", &[]);
 }
 
 /// These directories have no checkpoint.
@@ -176,6 +181,7 @@ fn directories_with_an_assignment_of_an_earlier_program_are_whole() {
     open_assigned("33a2a93-assigned-killed");
     open_assigned("365a309a-assigned-killed");
     open_assigned("4441fbbd-assigned-killed");
+    open_assigned("ba81260d-assigned-killed");
 }
 
 fn open_assigned(name: &str) {
@@ -236,6 +242,70 @@ fn a_members_directory_of_an_earlier_program_is_whole() {
         "4441fbbd-member-killed",
         &["--cluster", "--listen", "127.83.71.10:8383"],
     );
+    open(
+        "ba81260d-member-killed",
+        &["--cluster", "--listen", "127.83.71.11:8383"],
+    );
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_stopped_cluster_of_f114f96_restarts_and_accepts_expiry_and_counters() {
+    restart_three_members("f114f96-three-members", 20);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_stopped_cluster_of_b2cc451_restarts_and_accepts_expiry_and_counters() {
+    restart_three_members("b2cc451-three-members", 30);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_stopped_cluster_of_ba81260d_restarts_and_accepts_expiry_and_counters() {
+    restart_three_members("ba81260d-three-members", 40);
+}
+
+/// Starts all members twice. Their addresses end in `first_host` and the next two numbers.
+fn restart_three_members(name: &str, first_host: u8) {
+    let root = unpack(name);
+    let start_member = |index: u8| {
+        let listen = format!("--listen=127.83.71.{}:8383", first_host + index);
+        let data = format!("--data-dir={}", root.join(index.to_string()).display());
+        Server::start(&["--cluster", &listen, &data, "--dead-secs=1h"])
+    };
+    let [first, second] = [1, 2].map(|start| {
+        // A member becomes ready only with a majority, so all three start at the same time.
+        let members = std::thread::scope(|scope| {
+            let starts = [0, 1, 2].map(|index| scope.spawn(move || start_member(index)));
+            starts.map(|start| start.join().unwrap())
+        });
+        until(members[0].address, "a whole cluster", is_whole);
+        let record = runtime().block_on(async {
+            let client = patient(members[0].address).await;
+            check(&client, false).await;
+            check_updated_records(&client, name, Versions::Kept).await;
+            let record = update(&client, start).await;
+            check_expiry(&client).await;
+            record
+        });
+        admin(&["--hosts", &members[1].address.to_string(), "verify"]);
+        (record.version, record.deadline)
+    });
+    assert_eq!(first, second);
+}
+
+/// Waits until a new record with a short time to live is gone.
+async fn check_expiry(client: &Client) {
+    let put = Update::put(b"value").expiry(Expiry::In(100));
+    let stored = update_when_upgraded(client, b"short-lived", put).await;
+    assert!(stored.is_met() && stored.deadline.is_some(), "{stored:?}");
+    let expiry = async {
+        while client.get("short-lived").await.unwrap().is_some() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, expiry).await.unwrap();
 }
 
 #[cfg(feature = "lsm")]
@@ -248,6 +318,7 @@ fn an_engines_files_of_an_earlier_program_are_whole() {
         "33a2a93-lsm-killed",
         "365a309a-lsm-killed",
         "4441fbbd-lsm-killed",
+        "ba81260d-lsm-killed",
     ] {
         open(name, &["--engine", "lsm", "--cache-bytes", "64MiB"]);
     }
@@ -263,6 +334,8 @@ fn a_backup_of_an_earlier_program_is_restored_into_a_cluster() {
     restore("365a309a-static-backup", Versions::New);
     restore("4441fbbd-cluster-backup", Versions::Kept);
     restore("4441fbbd-static-backup", Versions::New);
+    restore("ba81260d-cluster-backup", Versions::Kept);
+    restore("ba81260d-static-backup", Versions::New);
 }
 
 fn restore(name: &str, versions: Versions) {
