@@ -44,8 +44,6 @@ pub mod backoff;
 pub mod cluster;
 pub mod error;
 mod net;
-#[doc(hidden)]
-mod old_names;
 mod routing;
 mod wire;
 
@@ -84,6 +82,3 @@ pub use batchkv_security::{CredentialFiles, Credentials, FileError};
 
 /// The protocol crate; its types appear in the signatures of this crate.
 pub use batchkv_protocol as protocol;
-
-#[doc(hidden)]
-pub use old_names::*;

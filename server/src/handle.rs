@@ -129,14 +129,14 @@ impl Observer {
 
     fn store_state(&self) -> StoreState {
         let usage = self.snapshot().usage;
-        let mut state = StoreState::default();
-        state.records = usage.records;
-        state.memory_bytes = usage.memory_bytes;
-        state.is_disk_full = self.disk_refusal() == Some(Refusal::DiskFull);
-        state.full_disks = self.full_disks().unwrap_or_default();
-        state.shortages = (self.shortages)();
-        state.waiting_snapshots = (self.waiting_snapshots)();
-        state
+        StoreState {
+            records: usage.records,
+            memory_bytes: usage.memory_bytes,
+            is_disk_full: self.disk_refusal() == Some(Refusal::DiskFull),
+            full_disks: self.full_disks().unwrap_or_default(),
+            shortages: (self.shortages)(),
+            waiting_snapshots: (self.waiting_snapshots)(),
+        }
     }
 
     /// Whether the server has caught up since its start with all the data that it holds. Another server may be stopped

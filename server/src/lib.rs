@@ -27,7 +27,6 @@ mod buffers;
 pub mod config;
 mod cpu_time;
 #[cfg(feature = "dispatch")]
-#[doc(hidden)]
 pub mod dispatch;
 mod dyn_executor;
 pub mod executor;
@@ -35,10 +34,7 @@ pub mod handle;
 mod memory_engine;
 mod native;
 mod net;
-#[doc(hidden)]
-mod old_names;
 #[cfg(feature = "resp")]
-#[doc(hidden)]
 pub mod resp;
 mod service;
 mod startup;
@@ -50,7 +46,6 @@ pub use executor::replicated;
 pub use net::listeners;
 
 // Second paths into `executor`, and parts that only tests and measurements use.
-#[doc(hidden)]
 pub use {
     executor::{admin_api, commit_wait, pending, shared_map},
     native::session,
@@ -59,6 +54,3 @@ pub use {
 
 pub use handle::{Handle, Observer};
 pub use service::{run, serve, serve_with};
-
-#[doc(hidden)]
-pub use old_names::*;

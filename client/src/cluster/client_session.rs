@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 /// How far a number may be above the floor. Partitions refuse none for less.
 pub const NUMBERS_AHEAD_MAX: u64 = 1024;
 
-/// A client session in one partition. Public fields of the protocol call it a `stream`.
+/// A client session in one partition.
 ///
 /// ```
 /// use batchkv_client::cluster::client_session::ClientSession;
@@ -60,7 +60,7 @@ impl ClientSession {
     #[must_use]
     pub fn sequence(&self, number: u64) -> Sequence {
         Sequence {
-            stream: self.name,
+            session: self.name,
             number,
             floor: self.floor(),
         }
@@ -101,7 +101,7 @@ mod tests {
                 }
                 for &number in &unsettled {
                     let sequence = session.sequence(number);
-                    prop_assert_eq!((sequence.stream, sequence.floor), (7, unsettled[0]));
+                    prop_assert_eq!((sequence.session, sequence.floor), (7, unsettled[0]));
                 }
             }
         }

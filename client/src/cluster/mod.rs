@@ -37,9 +37,6 @@ pub use group_sender::request::GroupRequest;
 pub(crate) use outbox::Caller;
 pub use partition_group::PartitionGroup;
 
-#[doc(hidden)]
-pub use crate::old_names::cluster::*;
-
 /// What a client did to get its answers, over its whole life.
 ///
 /// ```no_run

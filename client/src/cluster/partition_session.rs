@@ -89,7 +89,7 @@ impl PartitionSession {
             Some((name, number)) if name == session.name() => Ok(session.sequence(number)),
             // The group may have taken effect under its number of an earlier session. The partition knows, and will say so.
             Some((name, number)) if may_be_applied => Ok(Sequence {
-                stream: name,
+                session: name,
                 number,
                 floor: number,
             }),
@@ -233,7 +233,7 @@ mod tests {
         session.forget(taken.pop().unwrap());
         session.open(8);
         for numbered in &mut taken {
-            assert_eq!(session.sequence(numbered, false).unwrap().stream, 8);
+            assert_eq!(session.sequence(numbered, false).unwrap().session, 8);
         }
         taken.into_iter().for_each(|it| session.settle(it));
         assert_eq!(session.numbers().groups, 0);
@@ -256,13 +256,13 @@ mod tests {
         session.open(7);
         let (mut doubtful, mut refused) = (None, None);
         let first = session.sequence(&mut doubtful, false).unwrap();
-        assert_eq!((first.stream, first.number), (7, 0));
+        assert_eq!((first.session, first.number), (7, 0));
         session.sequence(&mut refused, false).unwrap();
         session.forget(refused.take());
         session.open(8);
         let again = session.sequence(&mut doubtful, true).unwrap();
-        assert_eq!((again.stream, again.number), (7, 0));
+        assert_eq!((again.session, again.number), (7, 0));
         let anew = session.sequence(&mut refused, false).unwrap();
-        assert_eq!((anew.stream, anew.number), (8, 0));
+        assert_eq!((anew.session, anew.number), (8, 0));
     }
 }

@@ -243,21 +243,6 @@ async fn greet_offering(
     .await
 }
 
-/// [`greet`] for a host whose addresses are already known; `name` identifies it in errors.
-///
-/// # Errors
-/// As [`greet`].
-pub async fn greet_any(
-    addresses: &[SocketAddr],
-    name: &str,
-    options: &ConnectOptions,
-) -> Result<Greeting, ConnectError> {
-    within(name, options, |stage| {
-        reach(addresses, name, options, 0, stage, |_| Ok(()))
-    })
-    .await
-}
-
 /// [`greet`] for a server in this process, at the other end of `pipe`; `name` identifies it in errors.
 /// The connection tries to read after each write, so the server may do its work inside the reads.
 ///
@@ -520,3 +505,7 @@ fn timed_out(address: &str, missing: &'static str, options: &ConnectOptions) -> 
         time: options.connect_time,
     }
 }
+
+#[cfg(not(feature = "simulation"))]
+#[cfg(test)]
+mod tests;

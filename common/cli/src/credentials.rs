@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use batchkv_security::{AccessControl, CredentialFiles, Credentials, ServerFiles};
+use batchkv_security::{AccessControl, CredentialFiles, Credentials, PeerSettings, ServerFiles};
 
 use crate::failure::PART_IS_MISSING;
 
@@ -70,13 +70,16 @@ impl CredentialArgs {
         else {
             return Ok(AccessControl::default());
         };
-        let access = AccessControl::load(ServerFiles {
-            certificate,
-            key,
-            ca,
-            users: None,
-            is_optional: false,
-        });
+        let access = AccessControl::load(
+            ServerFiles {
+                certificate,
+                key,
+                ca,
+                users: None,
+                is_optional: false,
+            },
+            PeerSettings::default(),
+        );
         access.map_err(|error| error.to_string())
     }
 

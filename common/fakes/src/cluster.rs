@@ -358,7 +358,7 @@ impl Partition {
             }
         }
         match applied.unwrap() {
-            Applied::Opened { stream } => Err(Answer::Opened { stream }),
+            Applied::Opened { session } => Err(Answer::Opened { session }),
             Applied::Applied(outcomes) => Ok(outcomes
                 .iter()
                 .map(|outcome| (outcome.clone(), options.versions))

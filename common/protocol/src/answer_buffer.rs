@@ -234,7 +234,7 @@ impl BufferedAnswer {
                 Answer::Refused(reason.expect("the code of a reason"))
             }
             AnswerKind::Opened => Answer::Opened {
-                stream: read_number(bytes),
+                session: read_number(bytes),
             },
             AnswerKind::StoredAs => Answer::StoredAs {
                 version: read_number(bytes),
@@ -319,7 +319,7 @@ impl AnswerSink for AnswerBuffer {
             Answer::Refused(reason) => {
                 room.copy_from_slice(&reason.number().unwrap_or(0).to_le_bytes())
             }
-            Answer::Opened { stream: number } | Answer::StoredAs { version: number } => {
+            Answer::Opened { session: number } | Answer::StoredAs { version: number } => {
                 room.copy_from_slice(&number.to_le_bytes())
             }
             _ => {}

@@ -2,7 +2,6 @@
 
 /// Whether a member should get an application's requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Availability {
     /// It should.
     Serving,
@@ -15,7 +14,6 @@ pub enum Availability {
 
 /// The addresses of a member's Redis port, as `host:port`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RedisAddresses {
     /// For clients in the members' network.
     pub internal: String,
@@ -39,7 +37,6 @@ impl RedisAddresses {
 
 /// One member's view.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AvailabilityView {
     /// The member's id.
     pub id: u64,
@@ -54,5 +51,4 @@ pub struct AvailabilityView {
 }
 
 /// Answers a question of another member's Redis port, if it can. It must not block.
-#[doc(hidden)]
 pub type Responder = Box<dyn Fn(&[u8]) -> Option<Vec<u8>> + Send>;

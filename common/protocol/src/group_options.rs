@@ -69,7 +69,7 @@ pub(crate) const OPTIONS_BYTES_MAX: usize = 4 * VARINT_BYTES_MAX;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Sequence {
     /// The session's name, from the answer to its opening.
-    pub stream: u64,
+    pub session: u64,
     /// The group's number among the session's groups in this partition. Numbers start at 0 and increase.
     pub number: u64,
     /// The lowest number without an answer at the client; it is at most `number`.
@@ -186,7 +186,7 @@ impl GroupOptions {
     /// Writes the options at `bytes[at..]` and returns the offset after them. The caller has reserved the space.
     pub(crate) fn put(&self, bytes: &mut [u8], mut at: usize) -> usize {
         if let Some(sequence) = self.sequence {
-            at = put_varint(bytes, at, sequence.stream);
+            at = put_varint(bytes, at, sequence.session);
             at = put_varint(bytes, at, sequence.number);
             at = put_varint(bytes, at, sequence.floor);
         }
@@ -196,7 +196,7 @@ impl GroupOptions {
 }
 
 fn read_sequence(reader: &mut Reader<'_>) -> Result<Sequence, Malformed> {
-    let stream = reader.varint("session")?;
+    let session = reader.varint("session")?;
     let number = reader.varint("number")?;
     let floor = reader.varint("floor")?;
     if floor > number {
@@ -208,7 +208,7 @@ fn read_sequence(reader: &mut Reader<'_>) -> Result<Sequence, Malformed> {
         });
     }
     Ok(Sequence {
-        stream,
+        session,
         number,
         floor,
     })

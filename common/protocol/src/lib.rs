@@ -27,7 +27,6 @@
 pub mod answer;
 mod answer_buffer;
 mod answer_sink;
-#[doc(hidden)]
 pub mod availability;
 pub mod buffer;
 pub mod control;
@@ -40,8 +39,6 @@ pub mod key;
 pub mod key_placement;
 pub mod limits;
 pub mod listing;
-#[doc(hidden)]
-mod old_names;
 pub mod operator;
 pub mod ownership_table;
 pub mod partition_map;
@@ -75,6 +72,3 @@ pub use ownership_table::OwnershipTable;
 pub use partition_map::{MapError, Ownership, PartitionMap, Partitioning};
 pub use request::{Operation, RequestCursor, RequestFrame, RequestWriter};
 pub use value_dedup::ValueDedup;
-
-#[doc(hidden)]
-pub use old_names::*;

@@ -330,7 +330,6 @@ impl<'a> Update<'a> {
 
     /// The most bytes that the update adds to a value; `None` if it stores no value. A full store accepts only the latter.
     #[must_use]
-    #[doc(hidden)]
     pub fn added_bytes(&self) -> Option<usize> {
         match self.change {
             Change::Keep | Change::Remove => None,

@@ -36,11 +36,6 @@ pub fn write_begin(out: &mut Vec<u8>) {
     out.push(FORMAT);
 }
 
-/// Appends a record. Its lengths must be within the limits.
-pub fn write_stored(out: &mut Vec<u8>, key: &[u8], stored: &[u8]) {
-    write_record(out, key, Record::plain(stored));
-}
-
 /// Appends a record whose value is a stored value, and which may have a deadline.
 pub fn write_record(out: &mut Vec<u8>, key: &[u8], record: Record<'_>) {
     let stored = record.value;

@@ -13,7 +13,6 @@ pub const STORE_STATE_SETTING: &str = "store_state";
 
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoreState {
     /// The server's records.
     pub records: u64,

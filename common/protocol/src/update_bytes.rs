@@ -31,7 +31,6 @@ const HAS_VALUE: u8 = 16;
 impl<'a> Update<'a> {
     /// Appends the update's bytes. Its value comes last.
     #[inline]
-    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut field = |tag: u8, number: Option<u64>| {
             out.push(tag);
@@ -72,7 +71,6 @@ impl<'a> Update<'a> {
     /// # Errors
     /// When the bytes are not exactly one update, or its value is too long.
     #[inline]
-    #[doc(hidden)]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         let update = read_update(bytes).ok_or_else(|| unknown("update of length", bytes))?;
         let value_bytes = update.added_bytes().unwrap_or(0);
@@ -129,7 +127,6 @@ fn read_update(mut rest: &[u8]) -> Option<Update<'_>> {
 impl<'a> UpdateAnswer<'a> {
     /// Appends the answer's bytes.
     #[inline]
-    #[doc(hidden)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         let has_deadline = self.meta.deadline != 0;
         let flag = |is_set: bool, flag| u8::from(is_set) * flag;
@@ -152,7 +149,6 @@ impl<'a> UpdateAnswer<'a> {
 
     /// The answer for a frame. Its bytes replace the content of `buffer`.
     #[inline]
-    #[doc(hidden)]
     pub fn to_answer<'b>(&self, buffer: &'b mut Vec<u8>) -> Answer<'b> {
         buffer.clear();
         self.encode(buffer);
@@ -164,7 +160,6 @@ impl<'a> UpdateAnswer<'a> {
     /// # Errors
     /// When the bytes are not exactly one answer.
     #[inline]
-    #[doc(hidden)]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
         read_answer(bytes).ok_or_else(|| unknown("answer to an update, of length", bytes))
     }

@@ -81,19 +81,11 @@ impl fmt::Debug for AccessControl {
 }
 
 impl AccessControl {
-    /// Reads the files.
+    /// Reads the files. `peers` may name files of their own that identify other servers.
     ///
     /// # Errors
-    /// When one of them is unusable, or two do not fit together.
-    pub fn load(files: ServerFiles) -> Result<Self, FileError> {
-        Self::load_with_peers(files, PeerSettings::default())
-    }
-
-    /// As [`load`](Self::load), for a server that identifies other servers by files of their own.
-    ///
-    /// # Errors
-    /// As [`load`](Self::load).
-    pub fn load_with_peers(files: ServerFiles, peers: PeerSettings) -> Result<Self, FileError> {
+    /// When one of the files is unusable, or two do not fit together.
+    pub fn load(files: ServerFiles, peers: PeerSettings) -> Result<Self, FileError> {
         let current = Mutex::new(Arc::new(ServerSide::load(&files, &peers)?));
         Ok(Self(Some(Arc::new(Guard {
             files,

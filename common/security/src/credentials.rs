@@ -92,7 +92,6 @@ impl Credentials {
     /// version 1, if the authority has signed it. With `name`, the certificate must have that name instead of the host's, and may
     /// have it as its common name.
     #[must_use]
-    #[doc(hidden)]
     pub fn for_other_store(mut self, name: Option<&str>) -> Self {
         if let Source::Files(side) = &mut self.source {
             *side = side.for_other_store(name);
@@ -125,7 +124,6 @@ impl Credentials {
     ///
     /// # Errors
     /// When the server has no TLS, or its certificate is not that of `address`.
-    #[doc(hidden)]
     pub async fn secure<S>(&self, address: &str, socket: S) -> io::Result<SecureStream<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -141,7 +139,6 @@ impl Credentials {
     ///
     /// # Errors
     /// Those of `dial` and of [`secure`](Self::secure).
-    #[doc(hidden)]
     pub async fn connect<S, F>(
         &self,
         address: &str,

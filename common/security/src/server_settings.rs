@@ -19,7 +19,6 @@ pub struct ServerFiles {
 
 /// How the servers of a cluster identify each other. By default they use the [`ServerFiles`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PeerSettings {
     /// The only authority whose certificates give all rights.
     pub ca: Option<PathBuf>,

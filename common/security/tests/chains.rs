@@ -101,11 +101,11 @@ impl Files {
 
     /// A member's settings.
     fn peers(&self, ca: Option<&str>, identity: Option<&str>) -> PeerSettings {
-        let mut peers = PeerSettings::default();
-        peers.ca = ca.map(|name| self.0.join(name));
-        peers.identity = identity.map(|name| self.identity(name));
-        peers.connects = true;
-        peers
+        PeerSettings {
+            ca: ca.map(|name| self.0.join(name)),
+            identity: identity.map(|name| self.identity(name)),
+            connects: true,
+        }
     }
 
     fn server(&self, name: &str, peers: PeerSettings) -> Result<AccessControl, FileError> {
@@ -117,7 +117,7 @@ impl Files {
             users: Some(self.0.join("users")),
             is_optional: false,
         };
-        AccessControl::load_with_peers(files, peers)
+        AccessControl::load(files, peers)
     }
 
     fn client(&self, identity: Option<&str>) -> Result<Credentials, FileError> {

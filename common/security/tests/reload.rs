@@ -39,13 +39,16 @@ impl Server {
         let authority = Authority::new(files);
         authority.issue(files, "kv1", 10);
         let ca = files.join("ca.pem");
-        let access = AccessControl::load(ServerFiles {
-            certificate: files.join("kv1.pem"),
-            key: files.join("kv1.key"),
-            ca: ca.clone(),
-            users: Some(files.join("users")),
-            is_optional: false,
-        });
+        let access = AccessControl::load(
+            ServerFiles {
+                certificate: files.join("kv1.pem"),
+                key: files.join("kv1.key"),
+                ca: ca.clone(),
+                users: Some(files.join("users")),
+                is_optional: false,
+            },
+            Default::default(),
+        );
         let of_client = CredentialFiles {
             ca: Some(ca),
             ..CredentialFiles::default()

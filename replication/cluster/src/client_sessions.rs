@@ -1,7 +1,7 @@
 //! Exactly-once writes: the table of client sessions that each partition keeps.
 //!
 //! A client that does not know whether its group took effect resends it, with the same number in the same session.
-//! (Public fields call a session a `stream`.) The table is part of the partition's replicated state and equal
+//! The table is part of the partition's replicated state and equal
 //! on every replica. It decides how a group is handled, by its number:
 //!
 //! ```text
@@ -108,11 +108,11 @@ impl ClientSessions {
 
     /// Decides how a group is to be handled, and raises the session's floor to the group's.
     pub fn admit(&mut self, sequence: Sequence) -> Admission {
-        let Some(session) = self.sessions.get_mut(&sequence.stream) else {
+        let Some(session) = self.sessions.get_mut(&sequence.session) else {
             return Admission::Refuse(GroupRefusal::SessionExpired);
         };
-        self.by_use.remove(&(session.used_millis, sequence.stream));
-        self.by_use.insert((self.now_millis, sequence.stream));
+        self.by_use.remove(&(session.used_millis, sequence.session));
+        self.by_use.insert((self.now_millis, sequence.session));
         session.used_millis = self.now_millis;
         self.bytes -= session.raise_floor(sequence.floor.min(sequence.number));
         session.admit(sequence.number, self.bytes >= SESSIONS_BYTES_MAX)
@@ -120,7 +120,7 @@ impl ClientSessions {
 
     /// Stores the outcomes of a group that was admitted with [`Admission::Apply`].
     pub fn remember(&mut self, sequence: Sequence, outcomes: &WriteOutcomes) {
-        if let Some(session) = self.sessions.get_mut(&sequence.stream) {
+        if let Some(session) = self.sessions.get_mut(&sequence.session) {
             self.bytes += session.remember(sequence.number, outcomes);
         }
     }
@@ -139,7 +139,7 @@ impl ClientSessions {
             };
             bytes -= freed_bytes;
             releases.push(Sequence {
-                stream: name,
+                session: name,
                 // Every version raises the floor, and then refuses this number as too far ahead.
                 number: u64::MAX,
                 floor,
@@ -364,9 +364,9 @@ mod tests {
 
     const LONG_BYTES: usize = 10_000;
 
-    fn sequence(stream: u64, number: u64) -> Sequence {
+    fn sequence(session: u64, number: u64) -> Sequence {
         Sequence {
-            stream,
+            session,
             number,
             floor: 0,
         }
@@ -395,7 +395,7 @@ mod tests {
             apply(&mut table, sequence(name, 0), value_bytes);
         }
         let names =
-            |bytes_max| Vec::from_iter(table.releases(bytes_max).iter().map(|it| it.stream));
+            |bytes_max| Vec::from_iter(table.releases(bytes_max).iter().map(|it| it.session));
         assert_eq!(names(table.bytes()), []);
         assert_eq!(names(table.bytes() - 1), [8]);
         assert_eq!(names(0), [8, 7]);

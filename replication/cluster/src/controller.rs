@@ -139,15 +139,6 @@ pub fn placements(directory: &Directory, groups: &[GroupMembers]) -> Vec<Command
     after.into_iter().map(place).collect()
 }
 
-/// How many partitions a server holds or receives; it may leave when there are none.
-#[must_use]
-pub fn held_by(server: u64, groups: &[GroupMembers]) -> usize {
-    let holds = |group: &&GroupMembers| {
-        group.voters.contains(&server) || group.learners.iter().any(|one| one.server == server)
-    };
-    groups.iter().filter(holds).count()
-}
-
 /// The next step of each group that differs from the directory's placement; none when no group differs. `groups` has
 /// all partitions, in their order. No copy to an `absent` server begins, and copies under way to it are aborted. Absent
 /// voters remain voters.

@@ -37,7 +37,6 @@ pub mod incarnation;
 pub mod limits;
 mod mutex;
 pub mod node;
-mod old_names;
 pub mod outcome;
 pub mod ownership;
 pub mod placement;

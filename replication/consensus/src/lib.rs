@@ -45,7 +45,6 @@ mod config;
 mod dyn_state_machine;
 mod error;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod group;
 mod journal;

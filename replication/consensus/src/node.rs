@@ -84,12 +84,6 @@ impl Node {
             .await?
     }
 
-    /// Earlier name of [`recover`](Self::recover).
-    #[doc(hidden)]
-    pub async fn go_on(&self, journal: RecoveredJournal) -> Result<(), StartError> {
-        self.recover(journal).await
-    }
-
     /// Stores metadata for the next start, in place of the previous metadata. Returns when it is durable, if the node has a
     /// disk.
     pub async fn save_metadata(&self, metadata: Bytes) -> Result<(), StartError> {

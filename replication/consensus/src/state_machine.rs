@@ -102,12 +102,6 @@ pub trait SnapshotStream: 'static {
     /// Whether the state changes almost as fast as it is read. With pauses between its chunks the transfer might then never
     /// finish.
     fn is_falling_behind(&self) -> bool {
-        self.is_pressed()
-    }
-
-    /// Earlier name of [`is_falling_behind`](Self::is_falling_behind).
-    #[doc(hidden)]
-    fn is_pressed(&self) -> bool {
         false
     }
 }

@@ -4,7 +4,6 @@ use std::cell::Cell;
 
 /// A fault of every server of this thread's world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AnswerMutant {
     /// A replica reports times to live by its partition's committed time.
     StaleTimeToLive,

@@ -4,7 +4,6 @@ use std::cell::Cell;
 
 /// A fault of every server of this thread's world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum BudgetMutant {
     /// Each log keeps its own limit, whatever the server's memory.
     LogPoolIgnored,

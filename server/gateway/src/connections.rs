@@ -114,19 +114,8 @@ impl Gateway {
         })
     }
 
-    /// Serves a connection until it ends.
+    /// Serves a connection until it ends, and reports each read to `meter`.
     pub fn serve(
-        self: Arc<Self>,
-        protocol: Protocol,
-        stream: Stream,
-        peer: PeerAccess,
-        share: MemoryShare,
-    ) -> SendFuture<'static, ()> {
-        self.serve_metered(protocol, stream, peer, share, Box::new(|_, _| {}))
-    }
-
-    /// As [`serve`](Self::serve), and reports each read to `meter`.
-    pub fn serve_metered(
         self: Arc<Self>,
         protocol: Protocol,
         stream: Stream,

@@ -5,7 +5,7 @@
 //!                                      -> grpc -+-> operations -> store -> the server's dispatcher
 //! ```
 //!
-//! Start at [`Gateway::serve_metered`]. The server accepts and admits each connection, and gives it a thread and a share of memory.
+//! Start at [`Gateway::serve`]. The server accepts and admits each connection, and gives it a thread and a share of memory.
 //! Public futures are boxed, so that hyper and tonic are compiled in this crate only.
 
 #![forbid(unsafe_code)]

@@ -173,14 +173,6 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
         })
     }
 
-    /// The number of records, if this server knows it without asking others.
-    #[must_use]
-    pub fn known_records(&self) -> Option<u64> {
-        self.forwarder
-            .is_none()
-            .then(|| self.executor.usage().records)
-    }
-
     /// See [`Executor::member`](crate::executor::Executor::member).
     #[must_use]
     pub fn member(&self) -> Option<&dyn MemberApi> {

@@ -10,21 +10,16 @@
 //! order, and the connection meanwhile goes on with the next groups.
 
 pub mod admin_api;
-mod admit_alias;
 pub(crate) mod answer_limit;
 #[cfg(feature = "dispatch")]
 pub(crate) mod batch_answers;
 pub(crate) mod clock;
-#[doc(hidden)]
 pub mod commit_wait;
-#[doc(hidden)]
 pub mod confirmed_replicas;
 pub mod durable;
-#[doc(hidden)]
 pub mod eviction;
 mod group;
 mod immediate;
-#[doc(hidden)]
 pub mod member_api;
 pub(crate) mod own_operations;
 pub mod pending;
@@ -73,17 +68,7 @@ pub trait Executor: Send + Sync + 'static {
     /// Decides on a group before its first operation is applied, and never afterwards. The call changes nothing: a
     /// group that has to wait for room is decided on again when there is some. `has_pending_before`: earlier groups of the
     /// connection are still pending.
-    ///
-    /// Every executor must implement it. The default only serves executors that implement its earlier name.
-    fn admit(&self, group: &Group<'_>, has_pending_before: bool) -> GroupDecision {
-        self.rule(group, has_pending_before)
-    }
-
-    /// Earlier name of [`admit`](Self::admit).
-    #[doc(hidden)]
-    fn rule(&self, group: &Group<'_>, has_pending_before: bool) -> GroupDecision {
-        admit_alias::without_recursion(|| self.admit(group, has_pending_before))
-    }
+    fn admit(&self, group: &Group<'_>, has_pending_before: bool) -> GroupDecision;
 
     /// Applies operations of groups with the decision [`Execute`](GroupDecision::Execute), as [`batchkv_store::Engine::apply`] does.
     fn apply(
@@ -234,7 +219,6 @@ pub trait Executor: Send + Sync + 'static {
 
     /// The expected length of the values with which the deferred ones among a frame's groups will be [answered](PendingGroup::answer).
     /// The connection reserves that memory before it submits them.
-    #[doc(hidden)]
     #[inline]
     fn returned_bytes<'a>(&self, groups: impl Iterator<Item = Group<'a>>) -> usize
     where
@@ -281,7 +265,6 @@ pub trait Executor: Send + Sync + 'static {
     }
 
     /// The server's cluster, if it is a member of one.
-    #[doc(hidden)]
     fn member(&self) -> Option<&dyn MemberApi> {
         None
     }

@@ -169,7 +169,5 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
     let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());
     let meter: ReadMeter = Box::new(move |socket, bytes| buffer.received(socket, bytes));
     let gateway = context.gateway.clone();
-    gateway
-        .serve_metered(protocol, stream, peer, share, meter)
-        .await;
+    gateway.serve(protocol, stream, peer, share, meter).await;
 }

@@ -82,10 +82,11 @@ impl AccessArgs {
         if self.tls_peer_cert.is_some() != self.tls_peer_key.is_some() {
             return Err("--tls-peer-cert and --tls-peer-key belong together: name both".to_owned());
         }
-        let mut peers = PeerSettings::default();
-        peers.ca = self.tls_peer_ca.clone();
-        peers.identity = self.tls_peer_cert.clone().zip(self.tls_peer_key.clone());
-        peers.connects = connects;
+        let peers = PeerSettings {
+            ca: self.tls_peer_ca.clone(),
+            identity: self.tls_peer_cert.clone().zip(self.tls_peer_key.clone()),
+            connects: connects,
+        };
         let files = ServerFiles {
             certificate,
             key,

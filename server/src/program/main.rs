@@ -327,7 +327,7 @@ fn access(files: Option<(ServerFiles, PeerSettings)>) -> anyhow::Result<AccessCo
     };
     // A core dump would have the server's key. The kernel passes it to no program either if the limit is 1 byte.
     let _ = setrlimit(Resource::RLIMIT_CORE, 1, 1);
-    let access = AccessControl::load_with_peers(files, peers)?;
+    let access = AccessControl::load(files, peers)?;
     for warning in access.warnings() {
         tracing::warn!("{warning}");
     }

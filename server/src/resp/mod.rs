@@ -53,7 +53,6 @@ mod window;
 
 pub use bytes::Bytes;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub use glob::{matches as glob_matches, prefix as glob_prefix};
 
 pub(crate) use sentinel::{PortPair, RedisPorts};

@@ -323,13 +323,16 @@ fn tls_sessions_are_part_of_the_memory_for_connections() {
     const BUDGET_BYTES: u64 = 1 << 20;
     const PEERS_MAX: usize = 90;
     let files = Files::make("budget");
-    let access = AccessControl::load(ServerFiles {
-        certificate: files.path("kv1.pem").into(),
-        key: files.path("kv1.key").into(),
-        ca: files.path("ca.pem").into(),
-        users: None,
-        is_optional: false,
-    });
+    let access = AccessControl::load(
+        ServerFiles {
+            certificate: files.path("kv1.pem").into(),
+            key: files.path("kv1.key").into(),
+            ca: files.path("ca.pem").into(),
+            users: None,
+            is_optional: false,
+        },
+        Default::default(),
+    );
     let trusting = CredentialFiles {
         ca: Some(files.path("ca.pem").into()),
         ..CredentialFiles::default()

@@ -85,7 +85,7 @@ impl CommitSchedule {
         is_due
     }
 
-    /// Removes superfluous segments, reserves room for the next one before the current one is full, and reports changes.
+    /// Reserves disk space for the next segment before the current one is full, and reports changes.
     /// `has_room` tells whether the store itself has room.
     pub fn maintain<D: Directory>(
         &mut self,
@@ -94,13 +94,6 @@ impl CommitSchedule {
         has_room: bool,
         now: Instant,
     ) {
-        if let Err(error) = log.purge() {
-            notice!(
-                WARN,
-                self.notice,
-                "an old segment of the log could not be removed: {error}"
-            );
-        }
         if let Some(fault) = log.fault()
             && !std::mem::replace(&mut self.has_failed, true)
         {

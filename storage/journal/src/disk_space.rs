@@ -2,7 +2,6 @@
 
 /// The free bytes of a disk, and the uses that the server has for them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiskSpace {
     /// The free bytes of the file system.
     pub free_bytes: u64,

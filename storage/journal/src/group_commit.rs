@@ -111,8 +111,6 @@ pub struct GroupCommit<D: Directory, S> {
     durable: AtomicU64,
     /// The last record that must be synced, whatever the policy.
     wanted: AtomicU64,
-    /// The last record that a checkpoint includes, until the segments before it are removed.
-    superfluous: AtomicU64,
     /// Bytes written so far, including those found after the last checkpoint at the start.
     written_bytes: AtomicU64,
     is_full: AtomicBool,
@@ -149,7 +147,6 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
             safe: AtomicU64::new(last),
             durable: AtomicU64::new(last),
             wanted: AtomicU64::new(0),
-            superfluous: AtomicU64::new(0),
             written_bytes: AtomicU64::new(journal.found().record_bytes),
             is_full: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
@@ -263,20 +260,6 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
     /// Makes new segments so short that `bytes` stay free for the next checkpoint.
     pub(crate) fn keep_free(&self, bytes: u64) {
         self.files().journal.kept_bytes = bytes;
-    }
-
-    /// Makes the committer remove the segments whose records are all at most `sequence`, because a checkpoint includes them.
-    /// Writers wait meanwhile, so the servers use [`DiskBudget::finish`](crate::DiskBudget::finish) instead.
-    pub fn purge_through(&self, sequence: u64) {
-        self.superfluous.store(sequence, Ordering::Release);
-        self.signals.work();
-    }
-
-    pub(crate) fn purge(&self) -> io::Result<()> {
-        match self.superfluous.swap(0, Ordering::AcqRel) {
-            0 => Ok(()),
-            through => self.files().journal.purge(through),
-        }
     }
 
     /// Removes the segments whose records are all at most `through`. No lock is held meanwhile, because each takes up to 0.1 s.

@@ -37,7 +37,6 @@ mod group_commit;
 mod last_segment;
 mod log_row;
 mod notice;
-mod old_names;
 mod recovery;
 mod recovery_progress;
 mod replay;
@@ -70,6 +69,3 @@ pub use self::recovery_progress::Progress;
 pub use self::replay::{RecoveryReport, Replay};
 pub use self::write_buffer::WriteBuffer;
 pub use self::writer::{Journal, Options, PendingSync, SegmentRotation, Spare};
-
-#[doc(hidden)]
-pub use self::old_names::Turn;

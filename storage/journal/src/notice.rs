@@ -2,7 +2,6 @@
 
 /// Reports a message in both ways: as an event of `tracing` with this level, and to the `notice` function of the server's settings.
 /// A program listens to one of them.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! notice {
     ($level:ident, $notice:expr, $($format:tt)+) => {{

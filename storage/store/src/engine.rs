@@ -132,7 +132,6 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// Takes the callers' counts of expired records.
-    #[doc(hidden)]
     fn keyspace_counter(&self) -> Option<&KeyspaceCounter> {
         None
     }
@@ -394,7 +393,6 @@ pub trait Exportable: Engine {
     fn records(&self, partition: u32) -> u64;
 
     /// The same by database, with their deadlines. `None` if only a walk over the keys can tell.
-    #[doc(hidden)]
     fn keyspace(&self, partition: u32) -> Option<Keyspace> {
         let _ = partition;
         None

@@ -26,7 +26,6 @@ const DEADLINE_MILLIS_MAX: u64 = 1 << 43;
 
 /// The records of one database, with expired ones that are not freed yet.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DatabaseCounts {
     /// All of them.
     pub records: u64,
@@ -38,7 +37,6 @@ pub struct DatabaseCounts {
 
 /// The counts of each database.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Keyspace {
     /// By the database's number.
     pub databases: [DatabaseCounts; DATABASES],

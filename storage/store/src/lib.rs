@@ -20,7 +20,6 @@ mod keyspace;
 mod lsm;
 pub mod memory_limit;
 mod partitioned;
-#[doc(hidden)]
 pub mod read_versions;
 mod reserved_keys;
 mod shared_mutex;
@@ -36,19 +35,11 @@ pub use self::engine::{
     PackedKeys, PlainOnly, Usage, WINDOW_OPERATIONS, WindowOperation, answer_refused,
 };
 pub use self::eviction::{EvictionPolicy, Evictor};
-#[doc(hidden)]
 pub use self::key_listing::KeyLister;
-#[doc(hidden)]
 pub use self::keyspace::{DATABASE_PREFIX, DATABASES, DatabaseCounts, Keyspace, KeyspaceCounter};
 #[cfg(feature = "lsm")]
 pub use self::lsm::{FilesReport, Lsm, LsmFiles, LsmMemory, check as check_lsm};
 pub use self::partitioned::Partitioned;
 pub use self::reserved_keys::RESERVED_PREFIX;
-#[doc(hidden)]
 pub use self::shared_mutex::shared_lock_acquisitions;
-#[doc(hidden)]
 pub use self::sweep::Sweep;
-
-/// Earlier name of [`Exportable`].
-#[doc(hidden)]
-pub use self::engine::Exportable as Movable;

@@ -100,7 +100,6 @@ pub fn expiring_records(engine: &(impl Exportable + ?Sized), partitions: u32) ->
 
 /// The higher default limit that an earlier release had in the same container. A server keeps it if its records need it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FormerLimit {
     /// The limit.
     pub max_bytes: u64,

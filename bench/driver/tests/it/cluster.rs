@@ -151,7 +151,7 @@ fn loading_through_lost_connections_applies_once() {
 fn a_load_of_unknown_outcome_is_no_load() {
     let mut doubtful = HashSet::new();
     let world = FakeCluster::start(3, move |_, _, options| match options.sequence {
-        Some(sequence) if sequence.number == 0 => match doubtful.insert(sequence.stream) {
+        Some(sequence) if sequence.number == 0 => match doubtful.insert(sequence.session) {
             true => Act::Unsettle,
             false => Act::Refuse(Refusal::SessionExpired),
         },

@@ -317,7 +317,7 @@ impl SessionOpening {
 
     fn answer(&mut self, answer: &Answer<'_>) -> Result<(), AnswerMismatch> {
         self.opened = match *answer {
-            Answer::Opened { stream } => Ok(stream),
+            Answer::Opened { session } => Ok(session),
             Answer::WrongOwner(known) => Err(Some(Answer::WrongOwner(known))),
             Answer::Refused(reason) => Err(Some(Answer::Refused(reason))),
             _ => return Err(AnswerMismatch::of_opening(answer)),

@@ -187,25 +187,7 @@ impl<'a> AnswerFrame<'a> {
         is_stored
     }
 
-    /// The piece's next answer if it is a value of up to 250 bytes. The answer is not taken.
-    #[inline(always)]
-    pub fn next_short_value(&self) -> Option<&'a [u8]> {
-        match self.reader.bytes.get(self.reader.at..) {
-            Some([TAG_VALUE, value_bytes @ ..=250, rest @ ..]) if self.answers_left != 0 => {
-                rest.get(..usize::from(*value_bytes))
-            }
-            _ => None,
-        }
-    }
-
-    /// Takes the answer that [`next_short_value`](Self::next_short_value) returned.
-    #[inline(always)]
-    pub fn take_short_value(&mut self, value: &[u8]) {
-        self.answers_left -= 1;
-        self.reader.at += 2 + value.len();
-    }
-
-    /// As [`next_short_value`](Self::next_short_value), if the next answer is a reference to such a value.
+    /// The value to which the piece's next answer refers, if it is a reference to a value of up to 250 bytes. The answer is not taken.
     #[inline(always)]
     pub fn next_short_reference(&self) -> Option<&'a [u8]> {
         let before = self.reader.bytes.get(..self.reader.at)?;
@@ -250,22 +232,6 @@ impl<'a> AnswerFrame<'a> {
         }
     }
 
-    /// Takes the piece's next answer if it is a value of up to 250 bytes and `accepts` returns `true` for it.
-    #[inline(always)]
-    pub fn take_value_if(&mut self, accepts: impl FnOnce(&'a [u8]) -> bool) -> bool {
-        let accepted = self.next_short_value().filter(|value| accepts(value));
-        if let Some(value) = accepted {
-            self.take_short_value(value);
-        }
-        accepted.is_some()
-    }
-
-    /// As [`take_value_run`](Self::take_value_run), for values of up to 250 bytes.
-    #[inline(always)]
-    pub fn take_values_while(&mut self, mut accepts: impl FnMut(Range<usize>) -> bool) -> &'a [u8] {
-        self.take_value_run(|place| place.len() <= 250 && accepts(place))
-    }
-
     /// Takes the piece's next answers as long as [`next_value`](Self::next_value) would, and `accepts` returns `true`. Returns a
     /// part of the frame that has all of these values. `accepts` gets the place of each value in it.
     #[inline(always)]
@@ -300,7 +266,7 @@ impl<'a> AnswerFrame<'a> {
             }),
             TAG_REFERENCE => Answer::Value(self.read_reference()?),
             TAG_OPENED => Answer::Opened {
-                stream: self.reader.varint("session")?,
+                session: self.reader.varint("session")?,
             },
             TAG_STORED_AS => Answer::StoredAs {
                 version: self.reader.varint("version")?,

@@ -102,7 +102,7 @@ pub enum Answer<'a> {
     /// The session is open.
     Opened {
         /// The session's name, which its groups must carry, see [`Sequence`](crate::group_options::Sequence).
-        stream: u64,
+        session: u64,
     },
     /// The put took effect. This answers puts in a group that asks for versions.
     StoredAs {

@@ -315,7 +315,7 @@ impl<'a> AnswerWriter<'a> {
                     .number()
                     .map_or(at, |number| crate::wire::put_varint(bytes, at, number))
             }
-            Answer::Opened { stream: number } => put_number(bytes, at, TAG_OPENED, number),
+            Answer::Opened { session: number } => put_number(bytes, at, TAG_OPENED, number),
             Answer::StoredAs { version: number } => put_number(bytes, at, TAG_STORED_AS, number),
             Answer::WrongOwner(known) => {
                 let at = put2(bytes, at, TAG_WRONG_OWNER, None);

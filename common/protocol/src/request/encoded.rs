@@ -49,12 +49,6 @@ impl EncodedOperations {
         true
     }
 
-    /// As [`try_push_get`](Self::try_push_get), for keys of up to 8 bytes.
-    #[inline(always)]
-    pub fn try_push_short_get(&mut self, key: Key<'_>) -> bool {
-        key.short_word().is_some() && self.try_push_get(key)
-    }
-
     /// Number of operations.
     #[inline]
     #[must_use]

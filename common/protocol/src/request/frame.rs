@@ -278,17 +278,6 @@ impl RequestCursor {
         gets
     }
 
-    /// As [`next_get`](Self::next_get), for keys of up to 8 bytes.
-    #[inline(always)]
-    pub fn next_short_get<'a>(&mut self, body: &'a [u8]) -> Option<Key<'a>> {
-        let mut ahead = *self;
-        let key = ahead
-            .next_get(body)
-            .filter(|key| key.short_word().is_some())?;
-        *self = ahead;
-        Some(key)
-    }
-
     /// The group's next operation, or `None` after the last one.
     ///
     /// # Errors

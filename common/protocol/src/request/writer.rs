@@ -1,8 +1,7 @@
 //! Writes frames of requests.
 
 use super::layout::{
-    FRAME_HEADER_BYTES_MAX, GROUP_BYTES_MAX, GROUP_HEADER_BYTES_MAX, SHORT_GET_BYTES_MAX,
-    write_get, write_key,
+    FRAME_HEADER_BYTES_MAX, GROUP_BYTES_MAX, GROUP_HEADER_BYTES_MAX, write_get, write_key,
 };
 use super::{
     EncodedOperations, OPERATION_BYTES_MIN, Operation, TAG_DELETE, TAG_GET, TAG_PUT, TAG_UPDATE,
@@ -13,7 +12,6 @@ use crate::group_options::{GroupOptions, OPENING, OPTIONS_BYTES_MAX};
 use crate::key::Key;
 use crate::limits::{FRAME_OVERHEAD_BYTES_MAX, OPERATIONS_PER_GROUP_MAX, REQUEST_FRAME_BYTES};
 use crate::wire::varint_bytes;
-use std::num::NonZeroU64;
 
 const _: () = {
     /// The tag, and the lengths of the longest key and value.
@@ -96,33 +94,6 @@ impl<'a> RequestWriter<'a> {
             #[inline(always)]
             |room| write_get(room, keys.next()?),
         )
-    }
-
-    /// As [`gets`](Self::gets). `words` are the [padded words](Key::short_word) of short keys; no key may end with a zero byte.
-    #[inline(always)]
-    pub fn short_gets(
-        &mut self,
-        partition: u32,
-        words: impl Iterator<Item = NonZeroU64>,
-    ) -> (usize, usize) {
-        self.padded_gets(
-            partition,
-            words.map(|word| (word.get(), word.ilog2() as u8 / 8 + 1)),
-        )
-    }
-
-    /// As [`short_gets`](Self::short_gets), for any keys of 1 to 8 bytes: each item is a key's padded word and its length.
-    #[inline(always)]
-    pub fn padded_gets(
-        &mut self,
-        partition: u32,
-        mut keys: impl Iterator<Item = (u64, u8)>,
-    ) -> (usize, usize) {
-        self.add_gets(partition, |room| {
-            let room = room.get_mut(..SHORT_GET_BYTES_MAX)?;
-            let (word, key_bytes) = keys.next()?;
-            write_get(room, Key::after_length(&word.to_le_bytes(), key_bytes)?)
-        })
     }
 
     /// Adds gets to the open group until `write` returns `None`. It writes one into the rest of the frame, and returns its length.

@@ -31,7 +31,7 @@ fn answer(kind: u8, number: usize) -> Answer<'static> {
             found: number as u64,
         }),
         10 => Answer::Opened {
-            stream: u64::MAX - number as u64,
+            session: u64::MAX - number as u64,
         },
         11 => Answer::StoredAs {
             version: number as u64,

@@ -7,32 +7,28 @@ use batchkv_protocol::{
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
-use std::num::NonZeroU64;
 
-/// Gets of short keys in two partitions. No key ends with a zero byte. There are often enough gets for several frames.
-fn words() -> impl Strategy<Value = Vec<(u32, NonZeroU64)>> {
-    let word = (any::<u64>(), 0..8_u32)
-        .prop_map(|(word, missing)| NonZeroU64::new((word | 1 << 63) >> (8 * missing)).unwrap());
-    vec((0..2_u32, word), 1..40).prop_map(|mut gets| {
+/// Gets in two partitions. There are often enough gets for several frames.
+fn gets() -> impl Strategy<Value = Vec<(u32, Vec<u8>)>> {
+    vec((0..2_u32, vec(any::<u8>(), 1..=8)), 1..40).prop_map(|mut gets| {
         gets.sort_by_key(|(partition, _)| *partition);
-        gets.iter().flat_map(|get| [*get; 100]).collect()
+        gets.iter().flat_map(|get| vec![get.clone(); 100]).collect()
     })
 }
 
 /// The frames of these gets. Returns their bytes, and the reported number of key bytes.
-fn frames(gets: &[(u32, NonZeroU64)], many: bool) -> (Vec<u8>, usize) {
+fn frames(gets: &[(u32, Vec<u8>)], many: bool) -> (Vec<u8>, usize) {
     let mut out = SendBuffer::default();
     let mut writer = RequestWriter::begin(&mut out, 1);
     let (mut at, mut key_bytes) = (0, 0);
-    while let Some(&(partition, word)) = gets.get(at) {
+    while let Some(&(partition, ref key)) = gets.get(at) {
         let same = gets[at..].iter().take_while(|get| get.0 == partition);
-        if many && let (written @ 1.., bytes) = writer.short_gets(partition, same.map(|get| get.1))
+        if many
+            && let (written @ 1.., bytes) = writer.gets(partition, same.map(|get| get.1[..].into()))
         {
             (at, key_bytes) = (at + written, key_bytes + bytes);
             continue;
         }
-        let bytes = word.get().to_le_bytes();
-        let key = &bytes[..8 - word.leading_zeros() as usize / 8];
         if writer.get(partition, 1, key) {
             (at, key_bytes) = (at + 1, key_bytes + key.len());
         } else {
@@ -46,7 +42,7 @@ fn frames(gets: &[(u32, NonZeroU64)], many: bool) -> (Vec<u8>, usize) {
 
 proptest! {
     #[test]
-    fn many_gets_are_written_as_one_by_one(gets in words()) {
+    fn many_gets_are_written_as_one_by_one(gets in gets()) {
         prop_assert_eq!(frames(&gets, true), frames(&gets, false));
     }
 
@@ -68,7 +64,7 @@ proptest! {
                     _ => Operation::Get { key },
                 };
                 prop_assert!(writers[0].operation(7, 1, operation));
-                if *kind < 2 || !encoded.try_push_short_get(key) && !encoded.try_push_get(key) {
+                if *kind < 2 || !encoded.try_push_get(key) {
                     encoded.push(operation);
                 }
             }
@@ -78,63 +74,10 @@ proptest! {
         prop_assert_eq!(together.pending(), one_by_one.pending());
     }
 
-    #[test]
-    fn padded_keys_may_end_with_zeros(keys in vec(vec(0..3_u8, 1..=8), 1..1000)) {
-        let [mut one_by_one, mut together] = [SendBuffer::default(), SendBuffer::default()];
-        let mut writer = RequestWriter::begin(&mut one_by_one, 1);
-        prop_assert!(keys.iter().all(|key| writer.get(7, 1, key)));
-        writer.finish(true);
-        let mut writer = RequestWriter::begin(&mut together, 1);
-        prop_assert!(writer.get(7, 1, &keys[0]));
-        let padded = keys[1..].iter().map(|key| {
-            let mut word = [0; 8];
-            word[..key.len()].copy_from_slice(key);
-            (u64::from_le_bytes(word), key.len() as u8)
-        });
-        let key_bytes = keys[1..].iter().map(Vec::len).sum();
-        prop_assert_eq!(writer.padded_gets(7, padded), (keys.len() - 1, key_bytes));
-        writer.finish(true);
-        prop_assert_eq!(together.pending(), one_by_one.pending());
-    }
 }
 
 #[test]
-fn short_values_are_taken_up_to_what_is_refused() {
-    let (mut out, long) = (SendBuffer::default(), [7; 251]);
-    let mut writer = AnswerWriter::begin(&mut out, 1);
-    let answers = [
-        (0, Answer::Value(b"a")),
-        (0, Answer::Value(b"b")),
-        (0, Answer::Value(b"refused")),
-        (0, Answer::Value(&long)),
-        (0, Answer::Missing),
-        (1, Answer::Value(b"")),
-    ];
-    for (operation, (group, answer)) in (0..).zip(answers) {
-        assert!(writer.answer(Position { group, operation }, answer));
-    }
-    writer.finish(true);
-    let mut frame = AnswerFrame::parse(&out.pending()[4..]).unwrap();
-    let (mut taken, mut others) = (Vec::new(), Vec::new());
-    while frame.next_piece().unwrap().is_some() {
-        loop {
-            while frame.take_value_if(|value| {
-                let accepts = value != b"refused";
-                taken.extend(accepts.then(|| value.to_vec()));
-                accepts
-            }) {}
-            let Some(other) = frame.next_answer().unwrap() else {
-                break;
-            };
-            others.push(other);
-        }
-    }
-    assert_eq!(taken, [b"a".to_vec(), b"b".to_vec(), b"".to_vec()]);
-    assert_eq!(others, [answers[2].1, answers[3].1, answers[4].1]);
-}
-
-#[test]
-fn short_values_are_taken_together() {
+fn values_are_taken_together() {
     let (mut out, long) = (SendBuffer::default(), [7; 251]);
     let mut writer = AnswerWriter::begin(&mut out, 1);
     let values: [&[u8]; 6] = [b"a", b"", b"bcd", b"e", b"f", &long];
@@ -150,7 +93,7 @@ fn short_values_are_taken_together() {
     assert!(frame.next_piece().unwrap().is_some());
     let mut take = |most: usize| {
         let mut places = Vec::new();
-        let taken = frame.take_values_while(|place| {
+        let taken = frame.take_value_run(|place| {
             let accepts = places.len() < most;
             places.extend(accepts.then_some(place));
             accepts
@@ -162,14 +105,7 @@ fn short_values_are_taken_together() {
     };
     assert_eq!(take(3), values[..3]);
     assert_eq!(take(0), values[..0]);
-    assert_eq!(take(9), values[3..5]);
-    assert_eq!({ frame }.next_answer().unwrap(), Some(Answer::Value(&long)));
-    let mut last = 0..0;
-    let run = frame.take_value_run(|place| {
-        last = place;
-        true
-    });
-    assert_eq!(run[last], long);
+    assert_eq!(take(9), values[3..]);
     assert_eq!(frame.next_answer().unwrap(), None);
 }
 

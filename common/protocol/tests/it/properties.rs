@@ -229,7 +229,7 @@ proptest! {
                         let mut fast = before;
                         prop_assert!(fast.next_refers_to(value) && !fast.next_refers_to(&value[1..]));
                         fast.take_short_reference(value);
-                        prop_assert_eq!((fast.references, fast.next_short_value()), (answers.references, answers.next_short_value()));
+                        prop_assert_eq!((fast.references, { fast }.next_answer()), (answers.references, { answers }.next_answer()));
                     }
                     read.push(value.to_vec());
                 }

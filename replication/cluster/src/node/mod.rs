@@ -74,7 +74,6 @@ pub use self::disk_room::DiskRoom;
 pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
 pub use self::room::Room;
-#[doc(hidden)]
 pub use self::service_facts::{ClusterTotals, ServiceFacts};
 pub use self::settings::{JoinMode, NodeSettings};
 pub use self::shared::{DROPPED_WHILE_JOINING, EndReason, OwnershipListener};
@@ -92,7 +91,7 @@ use batchkv_protocol::{JoinAnswer, JoinRequest, PartitionMap, ServerAddress};
 use batchkv_store::Exportable;
 use batchkv_store::memory_limit::FormerLimit;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
 
 /// A member of a cluster. `P` is the context that is attached to a proposal, see [`ProposalContext`].
@@ -174,12 +173,6 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         &self.shared.slots
     }
 
-    /// Set while the server's disk is almost full.
-    #[must_use]
-    pub fn disk_is_full(&self) -> &Arc<AtomicBool> {
-        self.shared.disks.own.is_full()
-    }
-
     /// The room on the members' disks.
     #[must_use]
     pub fn disks(&self) -> &Arc<DiskRoom> {
@@ -243,7 +236,6 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     }
 
     /// The facts for a Redis port.
-    #[doc(hidden)]
     #[must_use]
     pub fn service(&self) -> &Arc<ServiceFacts> {
         &self.shared.service

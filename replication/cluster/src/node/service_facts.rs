@@ -38,7 +38,6 @@ pub struct ServiceFacts {
 
 /// The whole cluster's figures, by its leaders' last reports. A count is `None` while this member lacks reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClusterTotals {
     /// The records.
     pub keyspace: Option<Keyspace>,

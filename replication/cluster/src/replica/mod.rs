@@ -53,7 +53,7 @@ pub enum ProposalAnswer {
     /// The session is open under this name.
     Opened {
         /// The groups of the session carry this name, see [`Sequence`].
-        stream: u64,
+        session: u64,
     },
     /// The group took effect, now or when it was first sent; these are the outcomes of its writes.
     Applied(WriteOutcomes),
@@ -229,7 +229,7 @@ impl<E: Exportable> Replica<E> {
     fn apply_one(&mut self, name: u64, bytes: &[u8]) -> Result<ProposalAnswer, ReplicaFault> {
         match Proposal::decode(bytes)? {
             Proposal::OpenSession => Ok(match self.state.sessions.open(name) {
-                Ok(()) => ProposalAnswer::Opened { stream: name },
+                Ok(()) => ProposalAnswer::Opened { session: name },
                 Err(refused) => ProposalAnswer::Refused(refused),
             }),
             Proposal::Writes { sequence, writes } => self.apply_once(sequence, &writes),

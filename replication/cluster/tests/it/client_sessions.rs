@@ -17,9 +17,9 @@ const IDLE_MILLIS: u64 = SESSION_IDLE_MAX.as_millis() as u64;
 #[derive(Debug, Clone)]
 enum Step {
     Open,
-    /// A group of the session with index `stream`. Its number and floor are relative to the model's state.
+    /// A group of the session with index `session`. Its number and floor are relative to the model's state.
     Send {
-        stream: usize,
+        session: usize,
         ahead: u64,
         floor_behind: u64,
     },
@@ -35,7 +35,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         1 => any::<bool>().prop_map(|_| Step::Open),
         20 => (0..5usize, near, 0..8u64)
-            .prop_map(|(stream, ahead, floor_behind)| Step::Send { stream, ahead, floor_behind }),
+            .prop_map(|(session, ahead, floor_behind)| Step::Send { session, ahead, floor_behind }),
         2 => prop_oneof![0..1000u64, IDLE_MILLIS - 2..IDLE_MILLIS + 3]
             .prop_map(|millis| Step::Pass { millis }),
         1 => any::<bool>().prop_map(|_| Step::Move),
@@ -146,16 +146,16 @@ struct Known {
 struct Model {
     now_millis: u64,
     index: u64,
-    streams: Vec<Known>,
+    sessions: Vec<Known>,
 }
 
 impl Model {
     fn expected(&mut self, sequence: Sequence) -> Admission {
         let now_millis = self.now_millis;
         let known = self
-            .streams
+            .sessions
             .iter_mut()
-            .find(|known| known.name == sequence.stream);
+            .find(|known| known.name == sequence.session);
         let Some(known) = known.filter(|known| now_millis - known.used_millis <= IDLE_MILLIS)
         else {
             return Admission::Refuse(GroupRefusal::SessionExpired);
@@ -173,11 +173,11 @@ impl Model {
         }
     }
 
-    fn sequence(&self, stream: usize, ahead: u64, floor_behind: u64) -> Option<Sequence> {
-        let known = self.streams.get(stream)?;
+    fn sequence(&self, session: usize, ahead: u64, floor_behind: u64) -> Option<Sequence> {
+        let known = self.sessions.get(session)?;
         let number = (known.floor + ahead).saturating_sub(2);
         Some(Sequence {
-            stream: known.name,
+            session: known.name,
             number,
             floor: number.saturating_sub(floor_behind),
         })
@@ -200,8 +200,8 @@ fn send(table: &mut impl Table, model: &mut Model, sequence: Sequence) -> Result
         ]
         .into();
         table.remember(sequence, &outcomes);
-        let known = model.streams.iter_mut();
-        for known in known.filter(|known| known.name == sequence.stream) {
+        let known = model.sessions.iter_mut();
+        for known in known.filter(|known| known.name == sequence.session) {
             known.applied.insert(sequence.number, outcomes.clone());
         }
     }
@@ -215,7 +215,7 @@ fn check(mut table: impl Table, steps: &[Step]) -> Result<(), String> {
         match *step {
             Step::Open => {
                 table.table().open(model.index).unwrap();
-                model.streams.push(Known {
+                model.sessions.push(Known {
                     name: model.index,
                     used_millis: model.now_millis,
                     floor: 0,
@@ -223,11 +223,11 @@ fn check(mut table: impl Table, steps: &[Step]) -> Result<(), String> {
                 });
             }
             Step::Send {
-                stream,
+                session,
                 ahead,
                 floor_behind,
             } => {
-                if let Some(sequence) = model.sequence(stream, ahead, floor_behind) {
+                if let Some(sequence) = model.sequence(session, ahead, floor_behind) {
                     send(&mut table, &mut model, sequence)?;
                 }
             }
@@ -268,9 +268,9 @@ fn mutants_are_caught() {
     assert!(is_caught::<OutcomesForgotten>());
 }
 
-fn first_group(stream: u64, number: u64) -> Sequence {
+fn first_group(session: u64, number: u64) -> Sequence {
     Sequence {
-        stream,
+        session,
         number,
         floor: 0,
     }
@@ -304,7 +304,7 @@ fn a_full_session_accepts_more_when_its_floor_rises() {
     );
     assert_eq!(table.admit(first_group(2, 0)), Admission::Apply);
     let later = Sequence {
-        stream: 1,
+        session: 1,
         number,
         floor: number,
     };
@@ -331,7 +331,7 @@ fn a_full_session_accepts_the_lowest_number_and_keeps_its_values() {
     );
     assert!(table.bytes() < 3 * SESSION_BYTES_MAX);
     let later = Sequence {
-        stream: 1,
+        session: 1,
         number,
         floor: number - 1,
     };
@@ -379,7 +379,7 @@ fn small_table() -> ClientSessions {
     table.advance(1000);
     table.open(300).unwrap();
     let sequence = Sequence {
-        stream: 300,
+        session: 300,
         number: 5,
         floor: 4,
     };
@@ -403,7 +403,7 @@ fn small_table() -> ClientSessions {
 fn golden_bytes() {
     let expected = [
         1, 251, 0xE8, 3, // format, log time 1000
-        1, 251, 0x2C, 1, 4, 251, 0xE8, 3, // one stream: 300, floor 4, used at 1000
+        1, 251, 0x2C, 1, 4, 251, 0xE8, 3, // one session: 300, floor 4, used at 1000
         1, 5, 6, // one group: number 5, six outcomes
         0, 9, 1, 1, 2, 3, 3, 2, 2, 7, 8, 4, 5,
     ];

@@ -1,9 +1,7 @@
 //! Tests the controller against groups that execute its steps or not, while servers join and leave.
 
 use batchkv_cluster::Directory;
-use batchkv_cluster::controller::{
-    GroupMembers, Learner, MembershipStep, held_by, placements, steps,
-};
+use batchkv_cluster::controller::{GroupMembers, Learner, MembershipStep, placements, steps};
 use batchkv_cluster::directory::{Command, CommandResult, ServerDescription};
 use batchkv_cluster::limits::COPIES_MAX;
 use batchkv_cluster::placement::{self, ServerState};
@@ -416,4 +414,12 @@ fn a_plan_is_not_changed_by_its_being_carried_out() {
             .iter()
             .all(|one| one.state == placement::ServerState::Up)
     );
+}
+
+/// How many partitions a server holds or receives; it may leave when there are none.
+fn held_by(server: u64, groups: &[GroupMembers]) -> usize {
+    let holds = |group: &&GroupMembers| {
+        group.voters.contains(&server) || group.learners.iter().any(|one| one.server == server)
+    };
+    groups.iter().filter(holds).count()
 }

@@ -41,7 +41,7 @@ impl AnswerSink for Kept {
             Answer::Deleted { existed } => Owned::Other(Answer::Deleted { existed }),
             Answer::Refused(reason) => Owned::Other(Answer::Refused(reason)),
             Answer::WrongOwner(known) => Owned::Other(Answer::WrongOwner(known)),
-            Answer::Opened { stream } => Owned::Other(Answer::Opened { stream }),
+            Answer::Opened { session } => Owned::Other(Answer::Opened { session }),
             Answer::StoredAs { version } => Owned::Other(Answer::StoredAs { version }),
             Answer::Records(records) => Owned::Value(records.as_bytes().to_vec()),
             _ => unreachable!("only plain operations are sent"),

@@ -35,8 +35,8 @@ fn write() -> impl Strategy<Value = Owned> {
 }
 
 fn sequence() -> impl Strategy<Value = Sequence> {
-    any::<[u64; 3]>().prop_map(|[stream, number, floor]| Sequence {
-        stream,
+    any::<[u64; 3]>().prop_map(|[session, number, floor]| Sequence {
+        session,
         number,
         floor,
     })
@@ -48,7 +48,7 @@ fn golden_bytes() {
     assert_eq!(Proposal::ConsistencyMarker.encode().unwrap(), [1, 2]);
     let proposal = Proposal::Writes {
         sequence: Some(Sequence {
-            stream: 300,
+            session: 300,
             number: 5,
             floor: 4,
         }),

@@ -121,12 +121,12 @@ async fn copied_while_written() {
     assert_eq!(writer.await.unwrap(), 600);
 
     // A group that is resent to the next leader takes effect once.
-    let ProposalAnswer::Opened { stream } = propose(&one.group, &Proposal::OpenSession).await
+    let ProposalAnswer::Opened { session } = propose(&one.group, &Proposal::OpenSession).await
     else {
-        panic!("no stream");
+        panic!("no session");
     };
     let sequence = Some(Sequence {
-        stream,
+        session,
         number: 0,
         floor: 0,
     });

@@ -240,7 +240,7 @@ impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
                 return self.answer(answers, counters, place.index);
             }
             Applied::Refused(reason) => Answer::Refused(refusal(reason)),
-            Applied::Opened { stream } => Answer::Opened { stream },
+            Applied::Opened { session } => Answer::Opened { session },
             Applied::Unknown => Answer::Refused(Refusal::Unsettled),
         };
         self.refuse(answer);

@@ -411,9 +411,11 @@ mod tests {
                 RedisAddresses::new(format!("kv{id}:6379"), format!("localhost:700{id}")),
             )
         };
-        let mut view = AvailabilityView::default();
-        view.own = Availability::Serving;
-        view.others = vec![other(2), other(3)];
+        let view = AvailabilityView {
+            own: Availability::Serving,
+            others: vec![other(2), other(3)],
+            ..AvailabilityView::default()
+        };
         let (member, changes) = watch::channel(view);
         let mut sentinel = Sentinel::new("batchkv".into(), Some(changes), false);
         sentinel.route.own = Endpoint::parse("kv1:6379").unwrap();

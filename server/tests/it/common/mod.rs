@@ -375,7 +375,7 @@ pub fn own(answer: Answer<'_>) -> Answered {
         Answer::Deleted { existed } => Answered::Other(Answer::Deleted { existed }),
         Answer::Refused(reason) => Answered::Other(Answer::Refused(reason)),
         Answer::WrongOwner(known) => Answered::Other(Answer::WrongOwner(known)),
-        Answer::Opened { stream } => Answered::Other(Answer::Opened { stream }),
+        Answer::Opened { session } => Answered::Other(Answer::Opened { session }),
         Answer::StoredAs { version } => Answered::Other(Answer::StoredAs { version }),
         Answer::Records(records) => Answered::Value(records.as_bytes().to_vec()),
         _ => unreachable!("only plain operations are sent"),

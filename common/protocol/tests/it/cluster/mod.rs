@@ -42,7 +42,7 @@ fn map() -> PartitionMap {
 }
 
 const SEQUENCE: Sequence = Sequence {
-    stream: 1 << 33,
+    session: 1 << 33,
     number: 300,
     floor: 250,
 };
@@ -114,7 +114,12 @@ fn read(body: &[u8]) -> Result<(GroupOptions, Vec<String>), Malformed> {
 fn a_group_with_options() {
     let (first, second) = (put(b"k", b"value   12345678"), get(b"k"));
     let out = group(&all_options(), &[first, second]);
-    let options = encoded((SEQUENCE.stream, SEQUENCE.number, SEQUENCE.floor, 70_000_u64));
+    let options = encoded((
+        SEQUENCE.session,
+        SEQUENCE.number,
+        SEQUENCE.floor,
+        70_000_u64,
+    ));
     let operations = encoded((
         (1_u8, b"k".to_vec(), b"value   12345678".to_vec()),
         (0_u8, b"k".to_vec()),
@@ -170,7 +175,7 @@ fn answers_with_numbers() {
     let mut out = SendBuffer::default();
     let mut writer = AnswerWriter::begin(&mut out, 5);
     let answers = [
-        Answer::Opened { stream: 1 << 40 },
+        Answer::Opened { session: 1 << 40 },
         Answer::StoredAs { version: 251 },
         Answer::Refused(Refusal::VersionMismatch { found: 70_000 }),
         Answer::Refused(Refusal::NoLeader),
@@ -362,7 +367,7 @@ fn keys_and_conditions_behind_options_are_checked() {
 fn the_longest_group_of_each_kind_fits_a_frame() {
     let options = GroupOptions {
         sequence: Some(Sequence {
-            stream: u64::MAX,
+            session: u64::MAX,
             number: u64::MAX,
             floor: u64::MAX,
         }),
@@ -391,8 +396,8 @@ fn arbitrary_options() -> impl Strategy<Value = GroupOptions> {
     let sequence = any::<Option<[u64; 3]>>();
     (sequence, any::<Option<u64>>(), 0..3_u8, any::<bool>()).prop_map(
         |(sequence, any, ack, versions)| GroupOptions {
-            sequence: sequence.map(|[stream, one, other]| Sequence {
-                stream,
+            sequence: sequence.map(|[session, one, other]| Sequence {
+                session,
                 number: one.max(other),
                 floor: one.min(other),
             }),

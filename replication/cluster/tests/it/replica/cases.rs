@@ -39,16 +39,16 @@ fn sessions_of_one_entry_are_distinct_and_expire_with_log_time() {
     let open = Proposal::OpenSession.encode().unwrap();
     let answers = apply_all(&mut replica, 5, 0, [&open[..], &open[..]]).unwrap();
     let [
-        ProposalAnswer::Opened { stream: one },
-        ProposalAnswer::Opened { stream: two },
+        ProposalAnswer::Opened { session: one },
+        ProposalAnswer::Opened { session: two },
     ] = answers[..]
     else {
         panic!("{answers:?}");
     };
     assert_ne!(one, two);
-    let group = |stream| {
+    let group = |session| {
         let sequence = Sequence {
-            stream,
+            session,
             number: 0,
             floor: 0,
         };

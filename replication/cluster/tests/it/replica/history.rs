@@ -47,7 +47,7 @@ fn step() -> impl Strategy<Value = Step> {
 /// One history: the cluster, and the groups of its only session.
 struct History<E> {
     world: CopiedReplica<E>,
-    stream: u64,
+    session: u64,
     sent: Vec<(Sequence, Vec<Owned>)>,
     /// The lowest number whose answer the client has not acknowledged.
     floor: u64,
@@ -59,12 +59,12 @@ impl<E: Exportable> History<E> {
     fn begin(make: fn() -> E, mutant: Mutant) -> Result<Self, String> {
         let mut world = CopiedReplica::new(make, mutant);
         let answers = world.apply(vec![Proposal::OpenSession.encode().unwrap()])?;
-        let [ProposalAnswer::Opened { stream }] = answers[..] else {
+        let [ProposalAnswer::Opened { session }] = answers[..] else {
             return Err(format!("{answers:?}"));
         };
         Ok(Self {
             world,
-            stream,
+            session,
             sent: Vec::new(),
             floor: 0,
             gets: 0,
@@ -121,7 +121,7 @@ impl<E: Exportable> History<E> {
         let is_get = |write: &&Owned| matches!(write, Owned::Get(_));
         self.gets += writes.iter().filter(is_get).count();
         let sequence = Sequence {
-            stream: self.stream,
+            session: self.session,
             number,
             floor: self.floor,
         };

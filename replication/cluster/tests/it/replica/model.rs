@@ -54,12 +54,12 @@ impl Model {
                 writes.iter().map(|write| self.execute(write)).collect(),
             );
         };
-        let floor = self.floors.entry(sequence.stream).or_default();
+        let floor = self.floors.entry(sequence.session).or_default();
         *floor = sequence.floor.max(*floor);
         if sequence.number < *floor {
             return ProposalAnswer::Refused(GroupRefusal::Answered);
         }
-        let group = (sequence.stream, sequence.number);
+        let group = (sequence.session, sequence.number);
         if !self.done.contains_key(&group) {
             let outcomes = writes.iter().map(|write| self.execute(write)).collect();
             self.done.insert(group, outcomes);
