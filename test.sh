@@ -14,8 +14,8 @@ Groups:
                 the commands of the documents, the upgrade from the last release, rustdoc
   simulation    whole clusters in one thread: the scenarios and 8 seeds
   models        loom, the mutants, and the simulation up to 40 seeds
-  packages      a real first build and run, the wheel, the fuzz targets, the
-                upgrades from older releases, ARM under QEMU, the library for macOS
+  packages      a real first build and run, the wheel, the fuzz targets, ARM under QEMU,
+                the library for macOS
   deployments   Kubernetes, Compose, systemd, the studies of large clusters, more loads at the limits
 
 Options:
@@ -39,8 +39,6 @@ Instead of the tests:
                               share one build: ./test.sh -- cargo test --workspace'
 
 all_groups='quick system simulation models packages deployments'
-recent_releases='4441fbbd 365a309a'
-older_releases='b2cc451 33a2a93'
 
 refuse() {
     echo "test.sh: $1. See ./test.sh --help" >&2
@@ -163,12 +161,11 @@ check_tools() {
 }
 
 check_history() {
-    local commit need='the groups system and packages build earlier releases from git'
+    local commit need='the groups system and packages build an earlier release from git'
+    commit=$(sed -n 's/^released-commit = "\(.*\)"/\1/p' Cargo.toml)
     [ -e .git ] || lacks "$need, but this is no clone: use git clone, or --without system,packages"
     command -v git >/dev/null || lacks "$need, which is missing: sudo apt-get install git"
-    for commit in $recent_releases $older_releases; do
-        git cat-file -e "$commit^{commit}" || lacks "$need, but this clone lacks $commit: git fetch --unshallow"
-    done
+    git cat-file -e "$commit^{commit}" || lacks "$need, but this clone lacks $commit: git fetch --unshallow"
 }
 
 check_format() {
@@ -237,7 +234,7 @@ prepare() {
 }
 
 build() {
-    local commit targets=(--bins --tests --examples)
+    local targets=(--bins --tests --examples)
     if runs system; then targets+=(--benches); fi
     if runs simulation models; then needed 'build the simulation' build_test simulation batchkv-server/simulation; fi
     if runs models; then needed 'build the models' build_test loom batchkv-store/loom; fi
@@ -249,12 +246,7 @@ build() {
             command cargo build --locked --manifest-path tests/redis_rs/Cargo.toml --target-dir .cache/redis-rs
     fi
     # The tests of upgrades would build them, too, but beside tests that have time limits.
-    for commit in $recent_releases; do
-        if runs system; then step "build the server of $commit" tests/released-server.sh "$commit"; fi
-    done
-    for commit in $older_releases; do
-        if runs packages; then step "build the server of $commit" tests/released-server.sh "$commit"; fi
-    done
+    if runs system; then step 'build the released programs' tests/released-programs.sh; fi
 }
 
 # These checks know no real clock, so they run beside the others. The name of each mutant's test ends with is_caught.
@@ -291,10 +283,9 @@ run_groups() {
     build
     if runs quick; then step 'quick: Rust tests' rust_tests; fi
     if runs system; then
-        step 'system: Rust tests' rust_tests --tests -- --ignored --skip older_releases::
+        step 'system: Rust tests' rust_tests --tests -- --ignored
         step 'system: batchkv-bench' passes 1 rust_tests --bin batchkv-bench -- --include-ignored
     fi
-    if runs packages; then step 'packages: older releases' passes 1 rust_tests --tests -- --ignored older_releases::; fi
     beside compiler_checks
     for group in quick system deployments; do
         if runs "$group"; then step "$group: Python tests" python_tests "$group"; fi

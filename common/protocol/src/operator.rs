@@ -121,7 +121,7 @@ pub enum OperatorRequest {
     },
     /// To be told which other clusters this server has met where it looked for its own.
     OtherClusters,
-    /// Get the servers whose memory is full. A server that is older than this request closes the connection.
+    /// Get the servers whose memory is full.
     FullServers,
 }
 

@@ -4,8 +4,7 @@
 //! announcement := 0x80 | features: u64 | memory limit: u64 | room: u64 | wall clock: u64 | service report          little-endian
 //! ```
 //!
-//! To a server without announcements it is gossip of an unknown format, which shows only that the sender is alive. A receiver
-//! ignores bytes after the fields that it knows, so later versions can add fields after the service report.
+//! A receiver ignores bytes after the fields that it knows, so later versions can add fields after the service report.
 
 const FORMAT: u8 = 0x80;
 /// The length with the wall clock. The service report follows.
@@ -13,12 +12,11 @@ pub(crate) const ANNOUNCEMENT_BYTES: usize = 33;
 /// Stands for no memory limit.
 const UNLIMITED: u64 = u64::MAX;
 
-/// The sender refuses puts by the room of all replicas, and its own replicas apply every committed put.
-pub const FEATURE_ROOM: u64 = 1;
 /// The sender can apply updates, and proposals with a time.
-pub const FEATURE_UPDATES: u64 = 2;
-/// No program without updates can return under the sender's id, or join through the sender.
-pub const FEATURE_NO_ROLLBACK: u64 = 4;
+pub(crate) const FEATURE_UPDATES: u64 = 2;
+/// The features of every member. Bit 1 says that it admits puts by the free memory of all replicas. Bit 4 says that no program
+/// without updates can return under its id, or join through it.
+pub(crate) const FEATURES: u64 = 1 | FEATURE_UPDATES | 4;
 /// No feature, but a state: the sender holds a partition twice while a snapshot replaces it, so its room is too low for the moment.
 /// A sender with a full disk sets it too, because its room does not follow the others' writes.
 pub(crate) const HAS_DUPLICATES: u64 = 8;
@@ -88,7 +86,7 @@ mod tests {
             room_bytes: 0,
         };
         for (memory, unix_nanos) in [(None, Some(7)), (Some(limited), None)] {
-            let features = FEATURE_ROOM;
+            let features = FEATURES;
             let sent = Announcement {
                 features,
                 memory,

@@ -1,7 +1,7 @@
 //! The service report: the end of an [announcement](crate::announcement), with the facts for Redis' Sentinel mode, `INFO` and `status`.
 //!
-//! Format 1: the fields of [`ServiceReport`] in their order. Servers of earlier releases send none, and ignore it.
-//! The reports of 365a309a lack the last four fields, and those of 4441fbbd the last two. Their servers ignore these fields.
+//! Format 1: the fields of [`ServiceReport`] in their order.
+//! New fields go at the end. A reader ignores unknown fields there, and takes the defaults for missing ones.
 
 use batchkv_store::{DatabaseCounts, Keyspace};
 use wincode::{SchemaRead, SchemaWrite};

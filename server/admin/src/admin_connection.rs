@@ -126,14 +126,17 @@ impl AdminConnection {
         }
     }
 
-    /// The server's settings and state. The oldest servers tell none.
+    /// The server's settings and state.
     ///
     /// # Errors
     /// When no answer comes.
     pub(crate) fn details(&mut self) -> anyhow::Result<DetailedStatus> {
         match self.exchange(&Control::StatusRequest)? {
             Control::DetailedStatus(status) => Ok(status),
-            _ => Ok(DetailedStatus::default()),
+            _ => bail!(
+                "{} sent no details of its status: upgrade that server",
+                self.address
+            ),
         }
     }
 

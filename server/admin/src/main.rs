@@ -180,10 +180,9 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
     let members = server_versions::details_of_members(&status);
     let mut link = admin_connection::to_any(hosts)?;
     let shortages = shortages::Shortages::of(&link.details()?, &members);
-    // A server that is older than the question knows of none.
-    let full = match link.ask(OperatorRequest::FullServers) {
-        Ok(OperatorAnswer::FullServers(full)) => full,
-        _ => Vec::new(),
+    let full = match link.ask(OperatorRequest::FullServers)? {
+        OperatorAnswer::FullServers(full) => full,
+        other => bail!("{}", refusal(&link, other)),
     };
     let versions = server_versions::of_members(&members);
     Ok(match json {
@@ -254,7 +253,7 @@ fn other_clusters(status: &ClusterStatus) -> Vec<OtherCluster> {
     }
     let mut others = BTreeMap::new();
     for server in status.servers.iter().filter(|server| server.is_heard()) {
-        // One that does not answer now, or is older than the question, knows of none.
+        // A member that does not answer is left out: the status shows it as silent soon.
         let answer = admin_connection::to(&server.address)
             .and_then(|mut link| link.ask(OperatorRequest::OtherClusters));
         if let Ok(OperatorAnswer::OtherClusters(met)) = answer {

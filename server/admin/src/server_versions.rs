@@ -13,11 +13,8 @@ use crate::admin_connection;
 
 /// The time limit for all members together. It is short, because the operator's machine may not reach their own addresses.
 const ANSWERS_TIME: Duration = Duration::from_millis(500);
-/// With this variable no member is asked. The launcher sets it, so that a paused member delays no event. It cannot use a flag,
-/// because it also runs older programs.
+/// With this variable no member is asked. The launcher sets it, so that a paused member delays no event.
 const SKIP_VARIABLE: &str = "BATCHKV_STATUS_WITHOUT_VERSIONS";
-/// The version of a server that names only its commit.
-const FIRST_VERSION: &str = "0.1.0";
 
 /// The versions of a cluster's members, by their ids.
 pub(crate) type ServerVersions = BTreeMap<u64, ServerVersion>;
@@ -37,13 +34,8 @@ impl fmt::Display for ServerVersion {
 /// The version of the server that has sent these details.
 pub(crate) fn of_server(details: &DetailedStatus) -> ServerVersion {
     let mut settings: BTreeMap<_, _> = details.settings.iter().cloned().collect();
-    let unnamed = if settings.contains_key("commit") {
-        FIRST_VERSION
-    } else {
-        "unknown"
-    };
     ServerVersion {
-        version: settings.remove("version").unwrap_or(unnamed.into()),
+        version: settings.remove("version").unwrap_or("unknown".into()),
         commit: settings.remove("commit").unwrap_or("unknown".into()),
     }
 }

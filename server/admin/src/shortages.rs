@@ -14,7 +14,7 @@ pub(crate) struct Shortages {
 }
 
 impl Shortages {
-    /// Combines both sources: an older host knows less, and the members' own addresses may be out of reach.
+    /// Combines both sources, because the members' own addresses may be out of reach.
     pub(crate) fn of(host: &DetailedStatus, members: &BTreeMap<u64, DetailedStatus>) -> Self {
         let states = members.values().chain([host]).filter_map(StoreState::of);
         let states: Vec<_> = states.collect();

@@ -179,7 +179,7 @@ fn lines<'a>(sentences: impl Iterator<Item = &'a String>) -> String {
     sentences.map(|it| format!("\n{it}")).collect()
 }
 
-/// The lines about the store of a server outside a cluster. An older server tells none.
+/// The lines about the store of a server outside a cluster.
 pub(crate) fn single_store(details: &DetailedStatus) -> String {
     let Some(store) = StoreState::of(details) else {
         return String::new();

@@ -5,8 +5,7 @@ use std::time::UNIX_EPOCH;
 use batchkv_client::key_pages::KeyPager;
 use batchkv_client::protocol::record::Meta;
 use batchkv_client::{
-    Answers, Batch, BatchError, KeyPage, Outcome, Refusal, Update, UpdateAnswer, UpdateOutcome,
-    UpdateStatus,
+    Answers, Batch, BatchError, KeyPage, Outcome, Update, UpdateAnswer, UpdateOutcome, UpdateStatus,
 };
 use batchkv_security::Rights;
 
@@ -41,8 +40,8 @@ pub(crate) async fn update(
     execute_one(store, |batch| batch.update(key, update), read).await
 }
 
-/// Executes the plain or versioned operation that `add` puts into a batch, and describes its outcome like that of an update.
-/// The outcome has no deadline, and version 0 unless the operation asks for the version.
+/// Executes the plain operation that `add` puts into a batch, and describes its outcome like that of an update.
+/// The outcome has no expiry time, and version 0.
 pub(crate) async fn plain(
     store: &Store,
     add: impl FnOnce(&mut Batch) -> Result<&mut Batch, BatchError>,
@@ -51,28 +50,18 @@ pub(crate) async fn plain(
 }
 
 fn as_update(outcome: Outcome<'_>) -> Option<UpdateOutcome> {
-    let (status, existed, version, value) = match outcome {
-        Outcome::Value(value) => (UpdateStatus::Unchanged, true, 0, Some(value)),
-        Outcome::Versioned { value, version } => {
-            (UpdateStatus::Unchanged, true, version, Some(value))
-        }
-        Outcome::Missing => (UpdateStatus::Unchanged, false, 0, None),
+    let (status, existed, value) = match outcome {
+        Outcome::Value(value) => (UpdateStatus::Unchanged, true, Some(value)),
+        Outcome::Missing => (UpdateStatus::Unchanged, false, None),
         // A put does not tell whether there was a record.
-        Outcome::Stored => (UpdateStatus::Stored, false, 0, None),
-        Outcome::StoredAs { version } => (UpdateStatus::Stored, false, version, None),
-        Outcome::Deleted { existed } => (UpdateStatus::Deleted, existed, 0, None),
-        Outcome::Refused(Refusal::VersionMismatch { found }) => {
-            (UpdateStatus::Unmet, found != 0, found, None)
-        }
+        Outcome::Stored => (UpdateStatus::Stored, false, None),
+        Outcome::Deleted { existed } => (UpdateStatus::Deleted, existed, None),
         _ => return None,
     };
     Some(UpdateOutcome::from(UpdateAnswer {
         status,
         existed,
-        meta: Meta {
-            version,
-            deadline: 0,
-        },
+        meta: Meta::default(),
         ttl_millis: 0,
         value_bytes: value.map_or(0, |value| value.len() as u32),
         value,

@@ -13,7 +13,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 
 #[cfg(feature = "cluster")]
-use super::all_records::{count, delete, retry};
+use super::record_count::{count, retry};
 use super::value_budget::{AwaitedValues, BatchPart, ValueBudget};
 use crate::net::connection_limit::member_id;
 
@@ -155,18 +155,5 @@ impl Forwarder {
             records += retry(|| count(&self.address, partition, &self.access)).await?;
         }
         Ok(records)
-    }
-
-    #[cfg(feature = "cluster")]
-    pub(super) async fn delete_records(
-        &self,
-        partitions: u32,
-        is_chosen: &(dyn Fn(&[u8]) -> bool + Sync),
-    ) -> Result<(), String> {
-        let client = self.client().await.map_err(|error| error.to_string())?;
-        for partition in 0..partitions {
-            retry(|| delete(client, &self.address, partition, &self.access, is_chosen)).await?;
-        }
-        Ok(())
     }
 }

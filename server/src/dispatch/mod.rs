@@ -9,13 +9,13 @@
 //! A protocol that streams has a [`Pipeline`] for each connection. Others call [`Store::execute`], which uses one.
 //! Neither shows which kind of server this is.
 
-#[cfg(feature = "cluster")]
-mod all_records;
 mod forwarder;
 mod length_estimate;
 mod own_records;
 mod pipeline;
 mod plan;
+#[cfg(feature = "cluster")]
+mod record_count;
 mod store_figures;
 mod value_budget;
 
@@ -87,12 +87,6 @@ pub trait Store: Send + Sync {
 
     /// The number of records, with expired ones that are not freed yet.
     fn count_records(&self) -> SendFuture<'_, Result<u64, String>>;
-
-    /// Deletes the chosen keys of a cluster that refuses listings, because it has members of b2cc451.
-    fn delete_unlisted<'a>(
-        &'a self,
-        is_chosen: &'a (dyn Fn(&[u8]) -> bool + Sync),
-    ) -> SendFuture<'a, Result<(), String>>;
 
     /// Deletes the keys with `prefix`, or the chosen ones among them. `None` if this server does not have all records.
     /// After an error some of them may be deleted.
@@ -186,14 +180,6 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
     }
 
     async fn execute_batch(self: Arc<Self>, batch: Batch, memory: AnswerMemory<'_>) -> Answers {
-        if let Some(forwarder) = self
-            .forwarder
-            .as_ref()
-            .filter(|_| !self.executor.has_updates())
-        {
-            // Old members know versions only as an option of groups.
-            return forwarder.execute(plan::values(&batch), batch).await;
-        }
         let log = self.executor.commit_wait();
         let entered = log.map_or(LogPosition::default(), CommitWait::enter);
         let batch = batch.versions_as_updates();
@@ -359,20 +345,6 @@ impl<X: DynExecutor + ?Sized> Store for Dispatcher<X> {
                 _ => Ok(self.executor.usage().records),
             }
         })
-    }
-
-    #[cfg_attr(not(feature = "cluster"), expect(unused_variables))]
-    fn delete_unlisted<'a>(
-        &'a self,
-        is_chosen: &'a (dyn Fn(&[u8]) -> bool + Sync),
-    ) -> SendFuture<'a, Result<(), String>> {
-        match &self.forwarder {
-            #[cfg(feature = "cluster")]
-            Some(forwarder) => {
-                Box::pin(forwarder.delete_records(self.partitioning.partitions(), is_chosen))
-            }
-            _ => Box::pin(async { Err("this server is no member of a cluster".to_owned()) }),
-        }
     }
 
     fn delete_own<'a>(

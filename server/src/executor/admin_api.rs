@@ -10,8 +10,8 @@ pub type AdminReply = Box<dyn FnOnce(Control) + Send>;
 
 /// Answers requests of joining servers and operators.
 pub trait AdminApi: Send + Sync {
-    /// Answers a request, now or later. `has_updates` tells whether the peer's program has them.
-    fn ask(&self, question: Control, has_updates: bool, reply: AdminReply);
+    /// Answers a request, now or later.
+    fn ask(&self, question: Control, reply: AdminReply);
 }
 
 /// Whether a peer with this role may send such a request.

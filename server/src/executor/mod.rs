@@ -269,11 +269,6 @@ pub trait Executor: Send + Sync + 'static {
         None
     }
 
-    /// Whether all servers of the store know updates.
-    fn has_updates(&self) -> bool {
-        true
-    }
-
     /// Waits until a member's replicas of `partitions` have all that was acknowledged before the call. The result lacks those that
     /// are not here, lag, or have no confirmed leader.
     fn confirm(&self, partitions: Vec<u32>) -> SendFuture<'_, ConfirmedReplicas> {

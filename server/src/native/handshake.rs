@@ -75,8 +75,6 @@ pub(crate) struct HandshakeResult {
     pub(crate) detailed_status: bool,
     thread_times: bool,
     store_state: bool,
-    /// The peer's program has updates.
-    pub(crate) updates: bool,
 }
 
 impl ServerIdentity {
@@ -96,6 +94,9 @@ impl ServerIdentity {
             });
         }
         match hello.role {
+            NEWCOMER if is_member && hello.features & FEATURE_UPDATES == 0 => {
+                return Err(ProtocolError::NewcomerTooOld);
+            }
             NEWCOMER if is_member => {}
             Role::Peer { .. } if is_member => return Err(ProtocolError::PeersElsewhere),
             Role::Peer { .. } => return Err(ProtocolError::NoCluster),
@@ -113,7 +114,6 @@ impl ServerIdentity {
             detailed_status: features & FEATURE_DETAILED_STATUS != 0,
             thread_times: features & FEATURE_THREAD_TIMES != 0,
             store_state: features & FEATURE_STORE_STATE != 0,
-            updates: features & FEATURE_UPDATES != 0,
         })
     }
 

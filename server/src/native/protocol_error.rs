@@ -21,6 +21,10 @@ pub(crate) enum ProtocolError {
     NoCluster,
     #[error("a peer said hello, but peers have a port of their own, which the directory names")]
     PeersElsewhere,
+    #[error(
+        "this program is too old to join: it lacks expiry times, counters and conditions; upgrade it"
+    )]
+    NewcomerTooOld,
     #[error("a client may send hello once, then requests, and ask for counters and status")]
     Unexpected,
     #[error("an operator sends no operations")]

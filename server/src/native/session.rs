@@ -363,7 +363,7 @@ impl<R: Send + 'static> Session<R> {
                     return Ok(SessionStep::Blocked);
                 }
                 let reply = Box::new(self.pending_groups.admin_reply());
-                admin_api.ask(question, greeted.updates, reply);
+                admin_api.ask(question, reply);
                 self.asked = true;
             }
         }

@@ -85,7 +85,7 @@ impl AccessArgs {
         let peers = PeerSettings {
             ca: self.tls_peer_ca.clone(),
             identity: self.tls_peer_cert.clone().zip(self.tls_peer_key.clone()),
-            connects: connects,
+            connects,
         };
         let files = ServerFiles {
             certificate,

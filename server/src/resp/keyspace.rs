@@ -107,11 +107,7 @@ pub(super) async fn count(store: Arc<dyn Store>, database: Database) -> Result<V
         0,
     );
     while walk.has_more() {
-        match walk.page(PAGE_KEYS).await {
-            // During an upgrade from a release that had only one database.
-            Err(Failure::Refused(Refusal::NoUpdates)) if is_first => break,
-            page => records += page?.len() as u64,
-        }
+        records += walk.page(PAGE_KEYS).await?.len() as u64;
     }
     if is_first {
         let all = walk
@@ -135,14 +131,7 @@ pub(super) async fn flush(
         Some(deleted) => deleted.await.map_err(Failure::from),
         None => flush_partitions(&store, database).await,
     };
-    match flushed {
-        Ok(()) => {}
-        Err(Failure::Refused(Refusal::NoUpdates)) => {
-            let deleted = store.delete_unlisted(&is_chosen).await;
-            deleted.map_err(|reason| format!("ERR {reason}{IN_PART}"))?;
-        }
-        Err(failure) => return Err(format!("{failure}{IN_PART}").into()),
-    }
+    flushed.map_err(|failure| format!("{failure}{IN_PART}"))?;
     Ok("+OK\r\n".into())
 }
 

@@ -1,8 +1,6 @@
 //! The servers of a cluster are restarted, or upgraded, one after the other while a client of the library writes. No
 //! operation fails, and no record is lost.
 
-mod older_releases;
-
 use crate::common::cluster::{
     KEYS, check_all, is_whole, key, lock_for_load, patient, until, update_when_upgraded,
     write_until,
@@ -18,14 +16,15 @@ use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 
 const CURRENT: &str = env!("CARGO_BIN_EXE_batchkv-server");
+const RELEASED_VERSION: &str = "0.1.3";
 
-/// The server of a released commit; the first call builds it.
-fn released(commit: &str) -> PathBuf {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released-server.sh");
-    let built = Command::new(script).arg(commit).output().unwrap();
+/// The server of the last release. The first call builds it.
+fn released_server() -> PathBuf {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/released-programs.sh");
+    let built = Command::new(script).output().unwrap();
     let errors = String::from_utf8_lossy(&built.stderr);
     assert!(built.status.success(), "{errors}");
-    String::from_utf8(built.stdout).unwrap().trim_end().into()
+    Path::new(String::from_utf8(built.stdout).unwrap().trim_end()).join("batchkv-server")
 }
 
 /// The first line of the response to `GET path`.
@@ -60,10 +59,6 @@ impl Member {
     fn start(&mut self, program: &Path, flags: &[&str]) {
         let mut command = Command::new(program);
         command.args(["--cluster", "--listen", &self.listen]);
-        if program != Path::new(CURRENT) {
-            // A released server exits if it is silent for --dead-secs while it joins, which a busy machine can cause.
-            command.args(["--dead-secs", "30"]);
-        }
         command
             .args(["--metrics-listen", &self.metrics])
             .args(flags);
@@ -183,27 +178,17 @@ fn five_servers_with_disks_are_restarted_by_their_readiness_and_no_operation_fai
     roll(cluster(Path::new(CURRENT), 5, "5", Some(root)));
 }
 
+/// The cluster has expiry times and counters, and runs in memory and on disk.
 #[test]
 #[ignore = "full tier"]
-fn a_cluster_of_the_last_release_is_upgraded_and_each_increment_counts_once() {
-    upgrade_with_counters("4441fbbd", "0.1.2");
-}
-
-#[test]
-#[ignore = "full tier"]
-fn a_cluster_is_upgraded_by_two_releases_and_each_increment_counts_once() {
-    upgrade_with_counters("365a309a", "0.1.1");
-}
-
-/// Upgrades a cluster with expiry times and counters, in memory and on disk.
-fn upgrade_with_counters(commit: &str, version: &str) {
+fn a_cluster_of_the_release_is_upgraded_and_each_increment_counts_once() {
     let _lock = lock_for_load();
-    for root in [None, Some(directory(&format!("upgraded-{commit}")))] {
-        let members = cluster(&released(commit), 3, "3", root);
+    for root in [None, Some(directory("upgraded"))] {
+        let members = cluster(&released_server(), 3, "3", root);
         let seed = members[0].listen.clone();
         let first = seed.parse().unwrap();
         until(first, "a whole released cluster", is_whole);
-        await_version(&seed, version);
+        await_version(&seed, RELEASED_VERSION);
         runtime().block_on(async {
             let client = patient(first).await;
             let expiring = Update::increment(1).expiry(Expiry::KeepOrIn(86_400_000));

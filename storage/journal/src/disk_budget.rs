@@ -73,7 +73,7 @@ impl DiskBudget {
         log.keep_free(kept_bytes);
     }
 
-    /// Warns of a disk that is too small for the records, before a checkpoint replaces any file of an earlier release.
+    /// Warns of a disk that is too small for the records, before a checkpoint replaces any file.
     /// Call it after a measurement, once the size of the records is known. Only the first call after a start has an effect.
     pub fn check_found_records(&self, record_bytes: u64) {
         if !self.needs_start_check.swap(false, Relaxed) {
@@ -85,8 +85,7 @@ impl DiskBudget {
         if free_mib < needed_mib {
             tracing::warn!(
                 "the disk is too small for the records of this directory: a checkpoint will leave about {free_mib} MiB free, and puts \
-                 need {needed_mib} MiB. So the server will probably refuse puts. Releases up to 0.1.1 took them until no checkpoint \
-                 fitted, and then stopped all writes. Enlarge the disk or delete records; during an upgrade, do so before the next server"
+                 need {needed_mib} MiB. So the server will probably refuse puts. Enlarge the disk, or delete records"
             );
         }
     }

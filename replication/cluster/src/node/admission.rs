@@ -11,7 +11,6 @@ use batchkv_store::Exportable;
 pub(super) async fn answer<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
     request: JoinRequest,
-    has_updates: bool,
 ) -> JoinAnswer {
     let (group, directory) = (shared.directory_group(), shared.directory());
     let status = group.status();
@@ -24,13 +23,6 @@ pub(super) async fn answer<E: Exportable, P: ProposalContext>(
             None => JoinAnswer::Wait {
                 reason: "the directory has no leader at the moment".to_owned(),
             },
-        };
-    }
-    // No await lies between this check and the proposal, so an older server's join precedes the command that enables updates.
-    if !has_updates && shared.identity.lock().is_upgraded {
-        let reason = "the cluster has deadlines, counters and conditions, and this program is too old for them: upgrade it";
-        return JoinAnswer::Refused {
-            reason: reason.to_owned(),
         };
     }
     let command = Command::Join {

@@ -1,8 +1,7 @@
-//! Makes this member's announcements, and acts on those of all members: it sets the clock, and takes the steps of an upgrade.
+//! Makes this member's announcements, and acts on those of all members: it sets the clock, and enables updates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use batchkv_journal::notice;
@@ -10,10 +9,8 @@ use batchkv_store::Exportable;
 
 use super::member_clocks::MemberClocks;
 use super::shared::NodeShared;
-use super::upgrade::{Upgrade, UpgradeStep};
-use crate::announcement::{
-    Announcement, FEATURE_NO_ROLLBACK, FEATURE_ROOM, FEATURE_UPDATES, HAS_DUPLICATES,
-};
+use super::update_gate::{GateStep, UpdateGate};
+use crate::announcement::{Announcement, FEATURES, HAS_DUPLICATES};
 use crate::directory::{Command, Directory};
 use crate::gossip::LocalReplica;
 use crate::state_machines::ProposalContext;
@@ -22,19 +19,15 @@ use crate::state_machines::ProposalContext;
 pub(super) struct Announcer<E: Exportable, P: ProposalContext> {
     shared: Arc<NodeShared<E, P>>,
     clocks: MemberClocks,
-    upgrade: Upgrade,
-    /// Whether the identity that older programs refuse is durable.
-    is_upgrade_durable: Arc<AtomicBool>,
+    gate: UpdateGate,
 }
 
 impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
     pub(super) fn new(shared: Arc<NodeShared<E, P>>) -> Self {
-        let is_upgraded = shared.identity.lock().is_upgraded;
         Self {
             shared,
             clocks: MemberClocks::default(),
-            upgrade: Upgrade::default(),
-            is_upgrade_durable: Arc::new(is_upgraded.into()),
+            gate: UpdateGate::default(),
         }
     }
 
@@ -45,7 +38,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         let is_room_distorted =
             self.shared.room.imports.has_duplicates() || self.shared.disks.is_full();
         Announcement {
-            features: self.features()
+            features: FEATURES
                 | self.shared.disks.features()
                 | (u64::from(is_room_distorted) * HAS_DUPLICATES),
             memory,
@@ -53,16 +46,11 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         }
     }
 
-    fn features(&self) -> u64 {
-        let is_final = self.is_upgrade_durable.load(Ordering::Relaxed);
-        FEATURE_ROOM | FEATURE_UPDATES | (u64::from(is_final) * FEATURE_NO_ROLLBACK)
-    }
-
     pub(super) fn receive(&mut self, from: u64, announcement: Announcement) {
         let now = self.shared.started.elapsed();
         self.shared.room.receive(from, announcement, now);
         self.shared.disks.receive(from, announcement.features);
-        self.upgrade.receive(from, announcement.features, now);
+        self.gate.receive(from, announcement.features);
         if let Some(wall) = announcement.unix_nanos.map(Duration::from_nanos) {
             self.clocks.receive(from, wall, self.shared.clock.elapsed());
         }
@@ -84,41 +72,32 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         }
     }
 
-    /// Takes the next step of an upgrade. Returns the command that the directory's leader must propose, if one is due.
-    pub(super) fn upgrade(&mut self, directory: &Directory) -> Option<Command> {
+    /// Follows the directory in whether the cluster has updates. Returns the command that the directory's leader must propose
+    /// to enable them, if it is due.
+    pub(super) fn enable_updates(&mut self, directory: &Directory) -> Option<Command> {
         let shared = &self.shared;
         if directory.has_updates() && shared.clock.enable_updates() {
-            let message = "all members have deadlines, counters and conditions: the cluster accepts them, and refuses older servers";
+            let message =
+                "all members have deadlines, counters and conditions: the cluster accepts them";
             notice!(INFO, shared.notice, "{message}");
         }
-        self.upgrade
-            .receive(shared.id, self.features(), shared.started.elapsed());
         match self
-            .upgrade
+            .gate
             .step(shared.id, directory, shared.started.elapsed())?
         {
-            UpgradeStep::Report(message) => notice!(WARN, shared.notice, "{message}"),
-            UpgradeStep::PreventRollback => self.prevent_rollback(),
-            UpgradeStep::Propose(command) => return Some(command),
+            GateStep::Propose(command) => Some(command),
+            GateStep::Report(missing) => {
+                let servers = missing
+                    .iter()
+                    .map(|(id, address)| format!("server {id} ({address})"));
+                notice!(
+                    WARN,
+                    shared.notice,
+                    "expiry times, counters and conditions are refused until all members have announced them: upgrade, start or remove {}",
+                    Vec::from_iter(servers).join(", ")
+                );
+                None
+            }
         }
-        None
-    }
-
-    fn prevent_rollback(&self) {
-        if std::mem::replace(&mut self.shared.identity.lock().is_upgraded, true) {
-            return;
-        }
-        let (shared, is_durable) = (
-            Arc::clone(&self.shared),
-            Arc::clone(&self.is_upgrade_durable),
-        );
-        tokio::spawn(async move {
-            // A failed disk ends the server.
-            is_durable.store(
-                shared.save_identity(|_| {}).await.is_ok(),
-                Ordering::Relaxed,
-            );
-            shared.wake.notify_one();
-        });
     }
 }

@@ -29,7 +29,7 @@ pub(super) struct PeerState<'a> {
     pub(super) id: u64,
     /// `None` if it was never heard.
     pub(super) silence: Option<Duration>,
-    /// `None` for an earlier release, and between the peer's first gossip and its first report.
+    /// `None` between the peer's first gossip and its first report.
     pub(super) report: Option<&'a ServiceReport>,
 }
 

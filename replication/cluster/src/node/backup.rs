@@ -63,7 +63,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     }
 
     /// Makes a partition that this server leads assign only versions above `version`, and above the time: see
-    /// [`unused_versions`](crate::incarnation::unused_versions). Older operators' programs do not consider the time.
+    /// [`unused_versions`](crate::incarnation::unused_versions).
     pub(super) async fn raise_versions(&self, partition: u32, version: u64) -> OperatorAnswer {
         let group = match self.group_as_leader(partition) {
             Ok(group) => group,

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 const MARK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The entry with which a request for a digest asks the leader only for its number of records. That needs no marker and reads
-/// no record. No marker is at this entry, so servers of earlier releases refuse the request at once.
+/// no record. No marker is at this entry.
 pub const COUNT_ONLY: u64 = 0;
 
 impl<E: Exportable, P: ProposalContext> Node<E, P> {

@@ -218,7 +218,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let local = shared.local_replicas();
         shared.update_room(&directory, &local, now);
         self.announcer.set_clock(&directory, &local);
-        let upgrade = self.announcer.upgrade(&directory);
+        let enabling = self.announcer.enable_updates(&directory);
         let directory_group = shared.directory_group().status();
         let groups = local
             .iter()
@@ -275,11 +275,14 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         if is_replaced || directory.has_dropped(shared.id) {
             return self.end();
         }
-        let upgrade = upgrade.filter(|_| directory_group.role == Role::Leader);
+        let enabling = enabling.filter(|_| directory_group.role == Role::Leader);
         let handovers = dispensable
             .into_iter()
             .filter_map(|partition| leader_transfer::handover(&shared, partition));
-        for action in handovers.chain(upgrade.map(Action::Propose)).chain(actions) {
+        for action in handovers
+            .chain(enabling.map(Action::Propose))
+            .chain(actions)
+        {
             self.begin(action, &directory, &local);
         }
     }

@@ -4,8 +4,10 @@ use crate::codec::{self, Malformed};
 use std::collections::BTreeMap;
 use wincode::{SchemaRead, SchemaWrite};
 
-/// Before the upgrade, and after it.
-const FORMATS: [u8; 2] = [2, 3];
+/// Programs without updates refuse a data directory with this format.
+const FORMAT: u8 = 3;
+/// The same layout, in the directories of clusters that had no updates.
+const FORMAT_WITHOUT_UPDATES: u8 = 2;
 
 /// The data that a server needs to return as the same member, besides its groups.
 ///
@@ -27,9 +29,6 @@ pub struct Identity {
     pub(super) left: BTreeMap<u32, u64>,
     /// Other servers have replaced it: at its next start it is a new server.
     pub(super) is_replaced: bool,
-    /// Programs without updates must refuse the data directory. Only the format records this.
-    #[wincode(skip)]
-    pub(super) is_upgraded: bool,
 }
 
 impl Identity {
@@ -43,7 +42,6 @@ impl Identity {
             partitions: 0,
             left: BTreeMap::new(),
             is_replaced: false,
-            is_upgraded: false,
         }
     }
 
@@ -53,7 +51,7 @@ impl Identity {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        codec::encode(FORMATS[usize::from(self.is_upgraded)], self)
+        codec::encode(FORMAT, self)
     }
 
     /// Decodes an encoded identity.
@@ -61,10 +59,8 @@ impl Identity {
     /// # Errors
     /// When the bytes are not an identity.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (identity, is_upgraded) = codec::decode_either("a server's identity", FORMATS, bytes)?;
-        Ok(Self {
-            is_upgraded,
-            ..identity
-        })
+        let formats = [FORMAT_WITHOUT_UPDATES, FORMAT];
+        let (identity, _) = codec::decode_either("a server's identity", formats, bytes)?;
+        Ok(identity)
     }
 }

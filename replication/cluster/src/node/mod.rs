@@ -19,7 +19,7 @@
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
 //! | admit puts and snapshots | `room`, `disk_room`, `catch_up` |
 //! | bound remembered outcomes | `outcome_release` |
-//! | agree on time and features | `announcer`, `member_clocks`, `upgrade` |
+//! | agree on time and features | `announcer`, `member_clocks`, `update_gate` |
 //! | serve Redis' Sentinel mode and `INFO` | `service_reporter`, `availability`, `service_facts`, `questions` |
 //! | answer operators | `admin`, `status`, `backup`, `consistency_check` |
 //! | stop | `drain`, `leader_transfer` |
@@ -67,7 +67,7 @@ mod status;
 #[cfg_attr(feature = "simulation", path = "system_simulation.rs")]
 mod system;
 mod unsafe_recovery;
-mod upgrade;
+mod update_gate;
 
 pub use self::consistency_check::COUNT_ONLY;
 pub use self::disk_room::DiskRoom;
@@ -285,12 +285,10 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         }
     }
 
-    /// Adds a new server to the cluster, or tells it which server can. `has_updates` tells whether its program has them.
-    pub async fn join(&self, request: JoinRequest, has_updates: bool) -> JoinAnswer {
+    /// Adds a new server to the cluster, or tells it which server can.
+    pub async fn join(&self, request: JoinRequest) -> JoinAnswer {
         match request.intent {
-            Intent::Join | Intent::Found => {
-                admission::answer(&self.shared, request, has_updates).await
-            }
+            Intent::Join | Intent::Found => admission::answer(&self.shared, request).await,
             Intent::Return { cluster, server } => {
                 discovery::answer(&self.shared, (cluster, server), &request).await
             }

@@ -74,7 +74,7 @@ impl LimitedServer {
 struct VotersRoom {
     ceiling: AtomicU64,
     /// The lowest ceiling among the voters without a usable announcement for [`SUSPECT_AFTER`].
-    /// Such a voter is down, holds a partition twice, has a full disk, or runs a release without announcements.
+    /// Such a voter is down, holds a partition twice, or has a full disk.
     silent_ceiling: AtomicU64,
     announced_bytes: AtomicU64,
     oldest_announcement: AtomicU64,

@@ -56,7 +56,6 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
     let mut store = restored.store.unwrap_or_else(empty_store);
     let has_updates = directory.borrow().has_updates();
     if identity.partitions == 0 {
-        identity.is_upgraded = has_updates;
         identity.partitions = partitions as u32;
         consensus.save_metadata(identity.encode().into()).await?;
     }

@@ -84,7 +84,7 @@ impl GroupJournal {
             let snapshot_bytes = state.snapshot_bytes.load(Ordering::Relaxed);
             room_bytes == 0 || is_dispensable && room_bytes <= snapshot_bytes
         } else {
-            // New entries may take the whole margin, because deletes follow them. Only a leader of an earlier release keeps sending puts.
+            // New entries may take the whole margin, because deletes follow them.
             is_dispensable || budget.has_spent_margin()
         };
         is_harmful && !state.gains_room_from(self.group)

@@ -91,7 +91,7 @@ fn has_records(hosts: &[String], status: &ClusterStatus) -> anyhow::Result<bool>
     Ok(false)
 }
 
-/// The records of a partition after all acknowledged writes. Leaders of every release count them at a consistency marker.
+/// The records of a partition after all acknowledged writes.
 fn count_records(hosts: &[String], partition: u32) -> anyhow::Result<u64> {
     let link = admin_connection::to_any(hosts)?;
     let (mut leader, answer) =

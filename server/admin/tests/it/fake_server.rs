@@ -2,8 +2,8 @@
 
 use batchkv_protocol::control::{MAGIC, VERSION};
 use batchkv_protocol::{
-    Control, Hello, OperatorRequest, PartitionMap, ReceiveBuffer, Role, SendBuffer, ServerHello,
-    ServerLimits,
+    Control, Hello, OperatorAnswer, OperatorRequest, PartitionMap, ReceiveBuffer, Role, SendBuffer,
+    ServerHello, ServerLimits,
 };
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -67,12 +67,18 @@ fn converse(mut stream: TcpStream, features: u64, answer: &impl Fn(OperatorReque
     say(&mut stream, &hello(features & said.features));
     while let Some(control) = frame(&mut stream, &mut receive) {
         if control == Control::StatusRequest {
-            say(&mut stream, &Control::Status(Default::default()));
+            say(&mut stream, &Control::DetailedStatus(Default::default()));
             continue;
         }
         let Control::OperatorRequest(request) = control else {
             panic!("{control:?}");
         };
-        say(&mut stream, &answer(request));
+        let answer = match request {
+            OperatorRequest::FullServers => {
+                Control::OperatorAnswer(OperatorAnswer::FullServers(Vec::new()))
+            }
+            request => answer(request),
+        };
+        say(&mut stream, &answer);
     }
 }

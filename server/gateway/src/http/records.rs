@@ -1,6 +1,5 @@
 //! Reads and writes a record under a request's conditions, and builds the response.
 
-use batchkv_client::protocol::group_options::ANY_VERSION;
 use batchkv_client::{Change, Refusal, Returns, Update, UpdateOutcome, When};
 use hyper::body::Bytes;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderValue};
@@ -27,7 +26,6 @@ pub(super) async fn read(
     let found = match operations::update(store, key, get).await {
         Ok(found) => found,
         Err(fault) => match fault.refusal {
-            Some(Refusal::NoUpdates) => plain(store, |batch| batch.get_with_version(key)).await?,
             // The server cannot store the record's first version, so the response has no ETag.
             Some(Refusal::OutOfMemory | Refusal::DiskFull | Refusal::DiskFailed) => {
                 plain(store, |batch| batch.get(key)).await?
@@ -86,34 +84,12 @@ pub(super) async fn write(
     Err(Fault::new(FaultKind::Unavailable, text))
 }
 
-/// A cluster refuses updates until all its members are upgraded. Deletes and conditional puts work meanwhile.
+/// A plain delete costs less than an update that does the same.
 async fn attempt(store: &Store, key: &[u8], update: Update<'_>) -> Result<UpdateOutcome, Fault> {
     if update == Update::delete() {
         return plain(store, |batch| batch.delete(key)).await;
     }
-    match (
-        operations::update(store, key, update).await,
-        as_put_if(update),
-    ) {
-        (Err(fault), Some((value, version))) if fault.refusal == Some(Refusal::NoUpdates) => {
-            plain(store, |batch| batch.put_if(key, value, version)).await
-        }
-        (outcome, _) => outcome,
-    }
-}
-
-/// The value and the expected version of the conditional put that equals the update.
-fn as_put_if(update: Update<'_>) -> Option<(&[u8], u64)> {
-    let Change::Set(value) = update.change else {
-        return None;
-    };
-    let version = match update.when {
-        When::Always => ANY_VERSION,
-        When::Absent => 0,
-        When::Version(version) => version,
-        _ => return None,
-    };
-    (update.when(When::Always) == Update::put(value)).then_some((value, version))
+    operations::update(store, key, update).await
 }
 
 fn absent() -> Fault {
@@ -149,26 +125,4 @@ fn response(status: StatusCode, record: &UpdateOutcome, value: Option<Bytes>) ->
     response
         .body(value.unwrap_or_default())
         .expect("numbers are valid in headers")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use batchkv_client::Expiry;
-
-    #[test]
-    fn old_members_get_only_puts_that_mean_the_same() {
-        let put = Update::put(b"v");
-        for (update, version) in [
-            (put, Some(ANY_VERSION)),
-            (put.when(When::Absent), Some(0)),
-            (put.when(When::Version(7)), Some(7)),
-            (put.when(When::Present), None),
-            (put.expiry(Expiry::In(1)), None),
-            (put.returns(Returns::Old), None),
-            (Update::append(b"v"), None),
-        ] {
-            assert_eq!(as_put_if(update), version.map(|it| (&b"v"[..], it)));
-        }
-    }
 }

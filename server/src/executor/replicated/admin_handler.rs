@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use batchkv_cluster::node::OwnershipListener;
-use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
+use batchkv_protocol::operator::OperatorAnswer;
 use batchkv_protocol::{Control, JoinAnswer, Ownership, ServerAddress};
 use batchkv_store::Exportable;
 use tokio::runtime::Handle;
@@ -28,46 +28,24 @@ impl<E: Exportable> AdminHandler<E> {
 }
 
 impl<E: Exportable> AdminApi for AdminHandler<E> {
-    fn ask(&self, question: Control, has_updates: bool, reply: AdminReply) {
+    fn ask(&self, question: Control, reply: AdminReply) {
         let member = self.member.upgrade();
         self.runtime.spawn(async move {
             let reason = || "the server stops".to_owned();
             reply(match (question, member) {
                 (Control::JoinRequest(request), Some(member)) => {
-                    Control::JoinAnswer(member.join(request, has_updates).await)
+                    Control::JoinAnswer(member.join(request).await)
                 }
                 (Control::JoinRequest(_), None) => {
                     Control::JoinAnswer(JoinAnswer::Wait { reason: reason() })
                 }
                 (Control::OperatorRequest(request), Some(member)) => {
-                    let answer = member.operate(request).await;
-                    if let (
-                        OperatorRequest::Snapshot { partition },
-                        OperatorAnswer::Snapshot { .. },
-                    ) = (request, &answer)
-                        && !has_updates
-                    {
-                        warn_of_deadlines(&member, partition);
-                    }
-                    Control::OperatorAnswer(answer)
+                    Control::OperatorAnswer(member.operate(request).await)
                 }
                 // No other request reaches this handler.
                 _ => Control::OperatorAnswer(OperatorAnswer::Refused { reason: reason() }),
             });
         });
-    }
-}
-
-/// The tools of b2cc451 and 33a2a93 send the same requests, and only the latter reads deadlines. So the server cannot refuse.
-fn warn_of_deadlines<E: Exportable>(member: &Member<E>, partition: u32) {
-    let deadlines = member
-        .engine()
-        .earliest_deadline(member.slots().of(partition));
-    if deadlines.get().is_some() {
-        tracing::warn!(
-            "an older batchkv-admin backs up records with deadlines. If it reports an unknown kind of record, use the batchkv-admin \
-             of this server's version"
-        );
     }
 }
 

@@ -59,7 +59,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         }
         eviction.waiting_bytes.fetch_max(bytes, Relaxed);
         eviction.wake.notify_one();
-        match eviction.is_exhausted.load(Relaxed) || !self.is_upgraded() {
+        match eviction.is_exhausted.load(Relaxed) || !self.has_updates() {
             true => admitted,
             false => Err(Refusal::Busy),
         }

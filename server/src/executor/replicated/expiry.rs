@@ -53,8 +53,8 @@ impl UpkeepError {
 impl<E: Exportable> ReplicatedShared<E> {
     /// See [`Executor::now`](crate::executor::Executor::now).
     pub(super) fn now(&self, partition: Option<u32>) -> Option<Duration> {
-        if !self.is_upgraded() {
-            // Old members announce no clock, and no record has a deadline yet.
+        if !self.has_updates() {
+            // No record has an expiry time yet, so the members' clocks need not agree.
             return Some(clock::now());
         }
         let committed =

@@ -229,10 +229,6 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         self.shared.now(partition)
     }
 
-    fn has_updates(&self) -> bool {
-        self.shared.is_upgraded()
-    }
-
     fn confirm(&self, partitions: Vec<u32>) -> SendFuture<'_, ConfirmedReplicas> {
         Box::pin(self.shared.confirm(partitions))
     }
@@ -345,8 +341,8 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
 }
 
 impl<E: Exportable> ReplicatedShared<E> {
-    /// Whether all members know updates and polls.
-    fn is_upgraded(&self) -> bool {
+    /// Whether the cluster has enabled updates. Until then a member may lack them, and polls too.
+    fn has_updates(&self) -> bool {
         self.clock.now() != Err(Refusal::NoUpdates)
     }
 

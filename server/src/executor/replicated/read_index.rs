@@ -167,12 +167,12 @@ impl<E: Exportable> ReadIndexQueue<E> {
             != Ok(None)
     }
 
-    /// The partitions of a server share polls. Leases need none, and old members know only openraft's heartbeats.
+    /// The partitions of a server share polls. Leases need none, and a cluster without updates uses openraft's heartbeats.
     async fn read_point(
         &self,
         group: &PartitionGroup<E, ProposedGroup<E>>,
     ) -> Result<u64, ReadError> {
-        if self.read_by == LeaderCheck::Lease || !self.shared.is_upgraded() {
+        if self.read_by == LeaderCheck::Lease || !self.shared.has_updates() {
             return group.read_point(self.read_by).await;
         }
         let points = self.shared.poller.read_points(vec![group.group()]).await;
