@@ -53,7 +53,7 @@ fn serve(mut stream: &[u8]) {
         status: Status::default,
         memory_bytes: 1 << 30,
         max_memory_bytes: MAX_MEMORY_BYTES,
-        details: Arc::default(),
+        details: None,
         clock: Instant::now,
     };
     let mut session = Session::new(Arc::new(identity), Arc::new(Budget::new(BUFFER_BYTES_MAX)));

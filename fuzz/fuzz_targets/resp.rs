@@ -30,7 +30,9 @@ async fn serve(stream: &[u8], piece_bytes: usize) {
     let dispatcher = Dispatcher::new(
         executor.clone(),
         map.partitioning(),
+        String::new(),
         Default::default(),
+        batchkv_protocol::limits::BUFFER_BYTES_MAX,
         |_, _| (),
     );
     let mut session = Session::new(dispatcher, Arc::new(Stats::new(1)));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use batchkv_protocol::{PartitionMap, ServerAddress};
-use batchkv_store::memory_limit::FormerLimit;
+use batchkv_store::{EvictionPolicy, Evictor};
 
 /// The store that keeps the records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,29 +46,38 @@ pub struct Config {
     pub threads: usize,
     /// Upper bound on the bytes of slabs and tables. Puts that need more are refused.
     pub max_memory_bytes: Option<u64>,
+    /// The records that the store evicts at that limit, in place of refusing puts.
+    pub eviction: Option<EvictionPolicy>,
     /// Upper bound on the bytes in the buffers of all connections. Long requests and answers wait for their part of it.
     pub buffer_bytes_max: u64,
     /// Upper bound on the connections open at a time. Further ones get an error and are closed.
     pub max_connections: u64,
     /// Time limit for a hello to arrive, for a frame to become complete, and for a peer to read some of its answers.
     pub idle_timeout: Duration,
+    /// The settings of the listeners for Redis' clients.
+    pub redis: RedisConfig,
+    /// The settings that clients may read with the server's status, each with its name.
+    pub description: Vec<(String, String)>,
 }
 
-/// A [`Config`], and the settings for which that released type can get no field.
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct ExtendedConfig {
-    /// The other settings.
-    pub config: Config,
-    /// Replaces [`Config::max_memory_bytes`] if the records that the server finds on its disk or in its cluster need it.
-    pub former_limit: Option<FormerLimit>,
-}
-
-impl From<Config> for ExtendedConfig {
-    fn from(config: Config) -> Self {
-        Self {
-            config,
-            former_limit: None,
-        }
+impl Config {
+    /// A new evictor, if the store evicts.
+    #[must_use]
+    pub fn evictor(&self) -> Option<Evictor> {
+        Some(Evictor::new(self.eviction?, self.max_memory_bytes?))
     }
+}
+
+/// The settings of the listeners for Redis' clients.
+#[derive(Debug, Clone, Default)]
+pub struct RedisConfig {
+    /// The address that clients are told in Sentinel mode, as `host:port`. With two listeners for Redis, only the clients of
+    /// the second are told it. Port 0 stands for that listener's port.
+    pub address: Option<String>,
+    /// The address that clients are told for the listeners that are only sentinels, in the same form.
+    pub sentinel_address: Option<String>,
+    /// The name by which clients in Sentinel mode ask for the primary. The default is `batchkv`.
+    pub sentinel_name: Option<String>,
+    /// Whether clients get an error for a transaction on several keys.
+    pub has_single_key_transactions: bool,
 }

@@ -34,6 +34,7 @@ pub mod handle;
 mod memory_engine;
 mod native;
 mod net;
+mod observer;
 #[cfg(feature = "resp")]
 pub mod resp;
 mod service;
@@ -52,5 +53,6 @@ pub use {
     net::budget,
 };
 
-pub use handle::{Handle, Observer};
+pub use handle::Handle;
+pub use observer::Observer;
 pub use service::{run, serve, serve_with};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Instant;
 
-use batchkv_protocol::{Refusal, Status};
-use batchkv_store::{Engine, Exportable, memory_limit};
+use batchkv_protocol::Status;
+use batchkv_store::{Engine, Exportable};
 use batchkv_telemetry::kernel_counters::unix_time;
 use batchkv_telemetry::{machine, memory_bytes, threads_cpu};
 use tokio::sync::watch;
@@ -19,7 +19,8 @@ use crate::dyn_executor::DynExecutor;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::sweeper::Sweeper;
 use crate::executor::{Executor, ImmediateExecutor};
-use crate::handle::{Handle, Observer};
+use crate::handle::Handle;
+use crate::native::handshake::StatusDetails;
 use crate::native::session::ServerIdentity;
 use crate::net::accept::Acceptor;
 use crate::net::budget::Budget;
@@ -27,6 +28,7 @@ use crate::net::connection::ThreadContext;
 use crate::net::connection_limit::ConnectionLimit;
 use crate::net::listeners::Listeners;
 use crate::net::threads::{ConnectionThread, THREAD_NAME};
+use crate::observer::Observer;
 use crate::startup::{Server, Service, Startup};
 use crate::stats::{Snapshot, Stats};
 
@@ -69,10 +71,12 @@ impl Service for InMemory {
         let engine = engine(config.map.partitioning().partitions());
         let server_index = config.server_index;
         let max_bytes = config.max_memory_bytes;
+        let evictor = config.evictor();
         let executor = |map| {
             ImmediateExecutor::new(engine, map, server_index)
                 .within(max_bytes)
                 .listing()
+                .evicting(evictor)
         };
         serve_with(
             config,
@@ -116,13 +120,11 @@ pub async fn serve_with<X: Executor>(
     let map = Arc::new(SharedMap::new(&config.map, config.addresses.clone()));
     let executor = Arc::new(executor(map.clone()));
     let mut sweeper = Sweeper::start(executor.clone(), config.map.partitioning().partitions())?;
-    let executor: Arc<dyn DynExecutor<Resumption = X::Resumption>> = executor;
-    let mut stats = Stats::new(config.threads);
-    stats.evictor = executor.evictor().cloned().unwrap_or_default();
-    let stats = Arc::new(stats);
+    let stats = Arc::new(Stats::new(config.threads));
     let budget = Arc::new(budget(&config, &*executor));
-    let observer = observer(&config, &executor, &stats, &budget);
-    let identity = Arc::new(identity(&config, &map));
+    let observer = Observer::new(executor.clone(), stats.clone(), budget.clone());
+    let executor: Arc<dyn DynExecutor<Resumption = X::Resumption>> = executor;
+    let identity = Arc::new(identity(&config, &map, observer.clone()));
     let listeners: Listeners = listeners.into();
     #[cfg(feature = "resp")]
     let redis_state = crate::net::redis::server_state(&config, &listeners, executor.member())?;
@@ -169,8 +171,7 @@ pub async fn serve_with<X: Executor>(
     let acceptors = { sockets.into_iter() }
         .map(|listener| Acceptor::new(listener, &threads, &stats, limit, &access))
         .collect::<io::Result<Vec<_>>>()?;
-    let details = Arc::clone(&identity.details);
-    started(Handle::new(observer.clone(), map, details));
+    started(Handle::new(observer.clone(), map));
     accept_until(acceptors, shutdown).await;
     stop.send_replace(true);
     let mut panics = sweeper.stop();
@@ -181,65 +182,6 @@ pub async fn serve_with<X: Executor>(
         panics,
         ..observer.snapshot()
     })
-}
-
-fn observer<X: Executor + ?Sized>(
-    config: &Config,
-    executor: &Arc<X>,
-    stats: &Arc<Stats>,
-    budget: &Arc<Budget>,
-) -> Observer {
-    Observer {
-        stats: stats.clone(),
-        usage: {
-            let executor = executor.clone();
-            Arc::new(move || executor.usage())
-        },
-        budget: budget.clone(),
-        is_memory_full: {
-            let (executor, max_bytes) = (executor.clone(), config.max_memory_bytes);
-            Arc::new(move || is_memory_full(&*executor, max_bytes))
-        },
-        shortages: {
-            let executor = executor.clone();
-            Arc::new(move || shortages(&*executor))
-        },
-        waiting_snapshots: {
-            let executor = executor.clone();
-            Arc::new(move || {
-                executor
-                    .member()
-                    .map_or(Vec::new(), |it| it.waiting_snapshots())
-            })
-        },
-        disk_refusal: {
-            let executor = executor.clone();
-            Arc::new(move || executor.disk_refusal())
-        },
-        shortage: {
-            let executor = executor.clone();
-            Arc::new(move |refusal| executor.shortage(refusal))
-        },
-        full_servers: None,
-        full_disks: None,
-        cluster: None,
-        is_ready: executor.is_member().then(Arc::default),
-    }
-}
-
-fn is_memory_full<X: Executor + ?Sized>(executor: &X, configured_bytes: Option<u64>) -> bool {
-    let max_bytes = executor.max_memory_bytes().or(configured_bytes);
-    max_bytes.is_some_and(|max| memory_limit::is_full(executor.room_bytes(max), max))
-}
-
-/// See [`StoreState::shortages`](batchkv_protocol::store_state::StoreState::shortages).
-fn shortages<X: Executor + ?Sized>(executor: &X) -> Vec<String> {
-    if let Some(member) = executor.member() {
-        return member.shortages();
-    }
-    let memory = is_memory_full(executor, None).then_some(Refusal::OutOfMemory);
-    let refusals = memory.into_iter().chain(executor.disk_refusal());
-    refusals.filter_map(|it| executor.shortage(it)).collect()
 }
 
 /// The way in for the other protocols. `native` accepts native clients.
@@ -261,7 +203,7 @@ fn dispatcher<X: DynExecutor + ?Sized>(
             ..Default::default()
         });
     };
-    Ok(crate::dispatch::Dispatcher::with_budget(
+    Ok(crate::dispatch::Dispatcher::new(
         executor.clone(),
         config.map.partitioning(),
         address.to_string(),
@@ -279,7 +221,8 @@ fn budget(config: &Config, executor: &(impl DynExecutor + ?Sized)) -> Budget {
 }
 
 /// The description of this server that clients receive.
-fn identity(config: &Config, map: &Arc<SharedMap>) -> ServerIdentity {
+fn identity(config: &Config, map: &Arc<SharedMap>, observer: Observer) -> ServerIdentity {
+    let description = config.description.clone();
     ServerIdentity {
         server_index: config.server_index,
         threads: config.threads as u32,
@@ -290,7 +233,9 @@ fn identity(config: &Config, map: &Arc<SharedMap>) -> ServerIdentity {
             false => 0,
         },
         max_memory_bytes: config.max_memory_bytes,
-        details: Arc::default(),
+        details: Some(StatusDetails(Box::new(move || {
+            observer.details(&description)
+        }))),
         clock: Instant::now,
     }
 }

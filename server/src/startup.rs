@@ -12,9 +12,9 @@ use std::path::Path;
 use std::pin::Pin;
 
 use batchkv_store::Exportable;
-use batchkv_store::memory_limit::{self, FormerLimit};
+use batchkv_store::memory_limit;
 
-use crate::config::{Config, EngineKind, ExtendedConfig};
+use crate::config::{Config, EngineKind};
 use crate::handle::Handle;
 use crate::memory_engine::MemoryEngine;
 use crate::net::listeners::Listeners;
@@ -28,7 +28,6 @@ pub(crate) type Server<'a, S> =
 /// The arguments that every kind of server starts with, without type parameters.
 pub(crate) struct Startup<'a> {
     pub(crate) config: Config,
-    pub(crate) former_limit: Option<FormerLimit>,
     pub(crate) listeners: Listeners,
     /// Called once, when connections are accepted.
     pub(crate) started: Box<dyn FnOnce(Handle) + 'a>,
@@ -68,18 +67,13 @@ pub(crate) trait Service: Sized + 'static {
 
 impl<'a> Startup<'a> {
     pub(crate) fn new(
-        config: impl Into<ExtendedConfig>,
+        config: Config,
         listeners: impl Into<Listeners>,
         started: impl FnOnce(Handle) + 'a,
         shutdown: impl Future<Output = ()> + 'a,
     ) -> Self {
-        let ExtendedConfig {
-            config,
-            former_limit,
-        } = config.into();
         Self {
             config,
-            former_limit,
             listeners: listeners.into(),
             started: Box::new(started),
             shutdown: Box::pin(shutdown),
@@ -88,9 +82,8 @@ impl<'a> Startup<'a> {
 
     /// Runs `service` over the configured engine.
     pub(crate) fn start<S: Service>(self, service: S) -> Server<'a, S> {
-        let former_bytes = self.former_limit.as_ref().map(|it| it.max_bytes);
         let max = if S::ADMITS_PUTS {
-            memory_limit::engine_limit(former_bytes.or(self.config.max_memory_bytes))
+            memory_limit::engine_limit(self.config.max_memory_bytes)
         } else {
             self.config.max_memory_bytes
         };

@@ -2,12 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use batchkv_protocol::Counters;
+use batchkv_protocol::{Counters, Refusal};
 
-use batchkv_store::{Evictor, Usage};
+use batchkv_store::Usage;
 
 use crate::net::peer_addresses::PeerAddresses;
 
@@ -20,7 +20,6 @@ pub struct Stats {
     /// The open connections that do not count against the limit for clients.
     pub(crate) reserved_connections: AtomicU64,
     pub(crate) addresses: PeerAddresses,
-    pub(crate) evictor: Arc<OnceLock<Evictor>>,
 }
 
 /// The connected clients.
@@ -149,7 +148,7 @@ pub(crate) struct ConnectionDelta {
 }
 
 /// The whole server's counters at one moment.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Snapshot {
     /// Operations by kind and outcome.
     pub counters: Counters,
@@ -181,8 +180,16 @@ pub struct Snapshot {
     pub panics: u64,
     /// Bytes of pending groups and of answers to them.
     pub pending_bytes: u64,
-    /// Records and memory of the engine; filled in by the server.
+    /// Records and memory of the engine.
     pub usage: Usage,
+    /// Whether the server's own memory is so full that it refuses puts, or at least the longest ones.
+    pub is_memory_full: bool,
+    /// The reason why the server's disk takes no writes, if there is one.
+    pub disk_refusal: Option<Refusal>,
+    /// The ids of the cluster's servers whose memory is full. `None` outside a cluster.
+    pub full_servers: Option<Vec<u64>>,
+    /// The ids of the cluster's servers whose disk is full. `None` outside a cluster.
+    pub full_disks: Option<Vec<u64>>,
 }
 
 impl Snapshot {
@@ -194,10 +201,6 @@ impl Snapshot {
 }
 
 impl Stats {
-    pub(crate) fn evicted(&self) -> u64 {
-        self.evictor.get().map_or(0, Evictor::evicted)
-    }
-
     /// Counters for this number of threads.
     #[must_use]
     pub fn new(threads: usize) -> Self {
@@ -207,7 +210,6 @@ impl Stats {
             clients: Mutex::default(),
             reserved_connections: AtomicU64::new(0),
             addresses: PeerAddresses::default(),
-            evictor: Arc::default(),
         }
     }
 
@@ -262,7 +264,7 @@ impl Stats {
             .sum()
     }
 
-    /// The sums of all threads' counters. `usage` stays empty.
+    /// The sums of all threads' counters. The store's figures stay empty.
     pub(crate) fn snapshot(&self) -> Snapshot {
         let mut all = Snapshot {
             closed: std::array::from_fn(|reason| self.closed[reason].load(Ordering::Relaxed)),

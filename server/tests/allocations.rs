@@ -91,7 +91,7 @@ fn operations_and_requests_allocate_nothing() {
         status: Status::default,
         memory_bytes: 0,
         max_memory_bytes: None,
-        details: Arc::default(),
+        details: None,
         clock: Instant::now,
     };
     let budget = Arc::new(Budget::new(1 << 30));
@@ -147,7 +147,9 @@ fn redis_commands_allocate_nothing(executor: &Arc<impl Executor>, map: &Partitio
         Dispatcher::new(
             executor.clone(),
             map.partitioning(),
+            String::new(),
             Default::default(),
+            batchkv_protocol::limits::BUFFER_BYTES_MAX,
             |_, _| (),
         ),
         Arc::new(Stats::new(1)),

@@ -62,6 +62,9 @@ impl NullServer {
             buffer_bytes_max: BUFFER_BYTES_MAX,
             max_connections: 1000,
             idle_timeout: FRAME_TIME_MAX,
+            eviction: None,
+            redis: Default::default(),
+            description: Vec::new(),
         };
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -53,7 +53,7 @@ impl<E: Engine> SessionHarness<E> {
             status: Status::default,
             memory_bytes: 0,
             max_memory_bytes: None,
-            details: Arc::default(),
+            details: None,
             clock: Instant::now,
         });
         let mut served = Self {

@@ -113,12 +113,10 @@ fn encoded(update: Update<'_>) -> Vec<u8> {
 fn executor(max_bytes: Option<u64>) -> ImmediateExecutor<Partitioned> {
     let map = map();
     let engine = Partitioned::new(map.partitioning().partitions(), max_bytes);
-    let executor =
-        ImmediateExecutor::new(engine, Arc::new(SharedMap::new(&map, Vec::new())), 0).listing();
-    if let (Some(slot), Some(max_bytes)) = (executor.evictor(), max_bytes) {
-        slot.get_or_init(|| Evictor::new(EvictionPolicy::Any, max_bytes));
-    }
-    executor
+    let evictor = max_bytes.map(|max_bytes| Evictor::new(EvictionPolicy::Any, max_bytes));
+    ImmediateExecutor::new(engine, Arc::new(SharedMap::new(&map, Vec::new())), 0)
+        .listing()
+        .evicting(evictor)
 }
 
 /// Applies `load` to each of the `records`, and returns the acquisitions of all threads.

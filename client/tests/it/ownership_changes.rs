@@ -60,6 +60,9 @@ fn start_one(
         buffer_bytes_max: BUFFER_BYTES_MAX,
         max_connections: 100,
         idle_timeout: PATIENCE,
+        eviction: None,
+        redis: Default::default(),
+        description: Vec::new(),
     };
     let address = listener.local_addr().unwrap().to_string();
     let (stop, stopped) = oneshot::channel::<()>();

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::limits::{BUFFER_BYTES_MAX, VALUE_BYTES_MAX};
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{
     Answer, AnswerSink as _, Counters, Found, Operation, Partitioning, Position, Refusal,
 };
@@ -129,25 +129,9 @@ pub struct Dispatcher<X: ?Sized> {
 }
 
 impl<X: DynExecutor + ?Sized> Dispatcher<X> {
-    /// This server accepts native clients at `address`. A member forwards operations by tasks of the current runtime.
+    /// This server accepts native clients at `address`, and its connections may take `buffer_bytes_max` together.
+    /// A member forwards operations by tasks of the current runtime.
     pub fn new(
-        executor: Arc<X>,
-        partitioning: Partitioning,
-        (address, access): (String, AccessControl),
-        count: impl Fn(Counters, u64) + Send + Sync + 'static,
-    ) -> Arc<Self> {
-        Self::with_budget(
-            executor,
-            partitioning,
-            address,
-            access,
-            BUFFER_BYTES_MAX,
-            count,
-        )
-    }
-
-    /// Like [`new`](Self::new), for a server whose connections may take `buffer_bytes_max` together.
-    pub(crate) fn with_budget(
         executor: Arc<X>,
         partitioning: Partitioning,
         address: String,

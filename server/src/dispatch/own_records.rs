@@ -56,10 +56,7 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
             return self.clear().await;
         }
         // A cache evicts until the engine has freed memory. That must not hit records that are meant to stay.
-        let is_cache = self
-            .executor
-            .evictor()
-            .is_some_and(|slot| slot.get().is_some());
+        let is_cache = self.executor.evictor().is_some();
         let is_mass_delete = prefix.is_empty() && (is_chosen.is_none() || !is_cache);
         let is_chosen = is_chosen.unwrap_or(&|_| true);
         if self.executor.disk_refusal() == Some(Refusal::DiskFailed) {

@@ -274,7 +274,7 @@ impl<X: DynExecutor + ?Sized> Pipeline<X> {
     /// is not known to be hot.
     fn report_uses(&self) -> Option<()> {
         let (queue, dispatcher) = (&self.queue, &self.dispatcher);
-        let (evictor, mut uses) = (dispatcher.executor.evictor()?.get()?, Batch::new());
+        let (evictor, mut uses) = (dispatcher.executor.evictor()?, Batch::new());
         for at in
             (queue.next..queue.sources.len()).filter(|at| queue.sources[*at] == Source::Replica)
         {

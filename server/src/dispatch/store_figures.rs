@@ -147,7 +147,7 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
         if let Some(member) = self.executor.member() {
             return member.evicted();
         }
-        let evictor = self.executor.evictor().and_then(|slot| slot.get());
+        let evictor = self.executor.evictor();
         Some(evictor.map_or(0, |evictor| evictor.evicted()))
     }
 }

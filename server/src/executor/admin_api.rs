@@ -3,7 +3,7 @@
 //! A session passes a request on, and its connection continues to read. A further request waits until this one is
 //! answered.
 
-use batchkv_protocol::{Control, Role};
+use batchkv_protocol::{ClusterStatus, Control, Role};
 
 /// Takes the answer to a request, on any thread.
 pub type AdminReply = Box<dyn FnOnce(Control) + Send>;
@@ -12,6 +12,9 @@ pub type AdminReply = Box<dyn FnOnce(Control) + Send>;
 pub trait AdminApi: Send + Sync {
     /// Answers a request, now or later.
     fn ask(&self, question: Control, reply: AdminReply);
+
+    /// The cluster's status, as this member knows it. `None` once the server is no longer a member.
+    fn status(&self) -> Option<ClusterStatus>;
 }
 
 /// Whether a peer with this role may send such a request.

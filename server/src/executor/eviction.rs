@@ -1,7 +1,7 @@
 //! Eviction outside a cluster: a thread that is about to put records makes room for them first. Threads do so side by side.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use batchkv_protocol::{Operation, Refusal};
@@ -13,12 +13,10 @@ use crate::cpu_time::CpuStopwatch;
 use crate::executor::clock::now_millis;
 use crate::executor::own_operations::{self, WriteResults};
 
-/// A server's evictor. While it is empty, a full store refuses puts.
-pub type EvictorSlot = Arc<OnceLock<Evictor>>;
-
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
-    pub(crate) evictor: EvictorSlot,
+    /// Without one, a full store refuses puts.
+    pub(crate) evictor: Option<Evictor>,
     /// A thread that lists victims holds the lock. After a search without victims, it has the time of the next one.
     paused_until: Mutex<Option<Instant>>,
     /// Whether the last such search has found none. Samples would then only cost time.
@@ -26,6 +24,13 @@ pub(crate) struct Eviction {
 }
 
 impl Eviction {
+    pub(crate) fn new(evictor: Option<Evictor>) -> Self {
+        Self {
+            evictor,
+            ..Self::default()
+        }
+    }
+
     /// Counts the uses of a window's keys, and makes room for its puts. `apply` executes removals.
     #[inline(never)]
     pub(crate) fn prepare(
@@ -35,7 +40,7 @@ impl Eviction {
         partitions: u32,
         apply: impl Fn(&[WindowOperation<'_>], &mut WriteResults),
     ) {
-        let Some(evictor) = self.evictor.get() else {
+        let Some(evictor) = &self.evictor else {
             return;
         };
         evictor.count_uses(window);
@@ -118,11 +123,8 @@ mod tests {
                 .import(0, format!("a long key, {number}").as_bytes(), &[7; 100])
                 .unwrap();
         }
-        let eviction = Eviction::default();
-        eviction
-            .evictor
-            .get_or_init(|| Evictor::new(EvictionPolicy::Any, engine.live_bytes() * 6 / 5));
-        (engine, eviction)
+        let evictor = Evictor::new(EvictionPolicy::Any, engine.live_bytes() * 6 / 5);
+        (engine, Eviction::new(Some(evictor)))
     }
 
     /// Makes room for a put. `before` sees each window of removals.
@@ -158,7 +160,7 @@ mod tests {
             });
         });
         assert_eq!(
-            eviction.evictor.get().unwrap().evicted(),
+            eviction.evictor.as_ref().unwrap().evicted(),
             20_000 - engine.records(0)
         );
     }
@@ -174,6 +176,6 @@ mod tests {
             );
         });
         assert!(engine.records(0) < 19_000);
-        assert_eq!(eviction.evictor.get().unwrap().evicted(), 0);
+        assert_eq!(eviction.evictor.as_ref().unwrap().evicted(), 0);
     }
 }

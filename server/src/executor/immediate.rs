@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use batchkv_protocol::{AnswerSink, Counters};
-use batchkv_store::{Engine, Exportable, KeyLister, Usage, WindowOperation};
+use batchkv_store::{Engine, Evictor, Exportable, KeyLister, Usage, WindowOperation};
 
-use crate::executor::eviction::{Eviction, EvictorSlot};
+use crate::executor::eviction::Eviction;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::updates::{NoLog, Updater};
 use crate::executor::versions::Versions;
@@ -78,6 +78,15 @@ impl<E: Exportable> ImmediateExecutor<E> {
             ..self
         }
     }
+
+    /// Lets a full store evict records with `evictor`, if there is one. It needs [`listing`](Self::listing).
+    #[must_use]
+    pub fn evicting(self, evictor: Option<Evictor>) -> Self {
+        Self {
+            eviction: Eviction::new(evictor),
+            ..self
+        }
+    }
 }
 
 impl<E: Engine> Executor for ImmediateExecutor<E> {
@@ -96,7 +105,7 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        if self.eviction.evictor.get().is_some()
+        if self.eviction.evictor.is_some()
             && let Some(engine) = self.records()
         {
             let partitions = self.map.live().partitioning().partitions();
@@ -108,8 +117,8 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
         self.apply_window(window, answers, counters)
     }
 
-    fn evictor(&self) -> Option<&EvictorSlot> {
-        Some(&self.eviction.evictor)
+    fn evictor(&self) -> Option<&Evictor> {
+        self.eviction.evictor.as_ref()
     }
 
     fn usage(&self) -> Usage {

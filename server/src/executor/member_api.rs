@@ -28,25 +28,23 @@ pub trait MemberApi: Send + Sync {
     fn evicted(&self) -> Option<u64>;
 
     /// The least number of followers that have a write when its leader acknowledges it.
-    fn acknowledging_followers(&self) -> u64 {
-        0
-    }
+    fn acknowledging_followers(&self) -> u64;
+
+    /// The ids of the servers whose memory is full, as far as this member knows.
+    fn full_servers(&self) -> Vec<u64>;
+
+    /// The ids of the live servers whose disk is full, as far as this member knows.
+    fn full_disks(&self) -> Vec<u64>;
 
     /// A sentence for each full memory or disk in the cluster: what is free, what is needed, and the cure.
-    fn shortages(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn shortages(&self) -> Vec<String>;
 
-    /// The same for each member that has no room for a snapshot.
-    fn waiting_snapshots(&self) -> Vec<String> {
-        Vec::new()
-    }
+    /// Such a sentence for each member that lacks the memory or the disk space for a snapshot.
+    fn waiting_snapshots(&self) -> Vec<String>;
 
     /// Asks the other members that this one reaches. Returns the first answer, or `None` if none has one in time.
-    fn ask_members(&self, _question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>> {
-        Box::pin(async { None })
-    }
+    fn ask_members(&self, question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>>;
 
     /// Sets the function that answers their questions.
-    fn answer_members(&self, _responder: Responder) {}
+    fn answer_members(&self, responder: Responder);
 }

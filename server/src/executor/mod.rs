@@ -35,14 +35,13 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Freshness, Malformed, Refusal};
-use batchkv_store::{Exportable, Usage, WindowOperation, memory_limit};
+use batchkv_store::{Evictor, Exportable, Usage, WindowOperation, memory_limit};
 
 pub use self::group::{Group, GroupDecision, owner_check};
 pub use self::immediate::ImmediateExecutor;
 use crate::executor::admin_api::AdminApi;
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
-use crate::executor::eviction::EvictorSlot;
 use crate::executor::member_api::MemberApi;
 use crate::executor::pending::PendingGroup;
 use crate::executor::request_reader::{WindowBuffer, WindowCursor};
@@ -141,7 +140,7 @@ pub trait Executor: Send + Sync + 'static {
         max_bytes.saturating_sub(self.usage().memory_bytes)
     }
 
-    /// The limit for records, if the executor knows it. It may be higher than the configured one.
+    /// The limit for records, if the executor knows it.
     fn max_memory_bytes(&self) -> Option<u64> {
         None
     }
@@ -160,8 +159,8 @@ pub trait Executor: Send + Sync + 'static {
         Some(clock::now())
     }
 
-    /// The place for an evictor, if this executor can evict.
-    fn evictor(&self) -> Option<&EvictorSlot> {
+    /// The evictor, if a full store evicts records.
+    fn evictor(&self) -> Option<&Evictor> {
         None
     }
 

@@ -1,7 +1,7 @@
 //! The first frame of a connection: the peer's role, and the features that both sides use.
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_protocol::control::{
@@ -53,8 +53,8 @@ pub struct ServerIdentity {
     pub memory_bytes: u64,
     /// Upper bound on the bytes of the server's records, if there is one.
     pub max_memory_bytes: Option<u64>,
-    /// What statuses tell beside it, once the program has said so.
-    pub details: Arc<OnceLock<StatusDetails>>,
+    /// Reads the details of a status. Without it, statuses have none.
+    pub details: Option<StatusDetails>,
     /// Read once per answer frame, if the frame reports the server's time.
     pub clock: fn() -> Instant,
 }
@@ -128,7 +128,7 @@ impl ServerIdentity {
             memory_bytes: self.memory_bytes,
             max_memory_bytes: self.max_memory_bytes,
         };
-        match self.details.get().filter(|_| greeted.detailed_status) {
+        match self.details.as_ref().filter(|_| greeted.detailed_status) {
             Some(StatusDetails(details)) => {
                 let mut status = DetailedStatus { full, ..details() };
                 if !greeted.store_state {

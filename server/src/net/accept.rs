@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use crate::native::protocol_error::write_error;
 use crate::net::admission::AcceptedConnection;
 use crate::net::connection_limit::{ConnectionLimit, OpenConnection};
-use crate::net::listeners::PortKind;
+use crate::net::listeners::ProtocolKind;
 use crate::net::socket_buffer::{prepare_listener, prepare_unscaled_listener};
 use crate::net::threads::ConnectionThread;
 use crate::stats::{CloseReason, Stats};
@@ -44,7 +44,7 @@ const CONNECTIONS_WAITING_MAX: i32 = 4096;
 
 /// The listener, and the state that new connections need.
 pub(crate) struct Acceptor<'a> {
-    protocol: PortKind,
+    protocol: ProtocolKind,
     listener: TcpListener,
     threads: &'a [ConnectionThread],
     stats: &'a Arc<Stats>,
@@ -64,7 +64,7 @@ fn reserve() -> Option<File> {
 
 impl<'a> Acceptor<'a> {
     pub(crate) fn new(
-        (protocol, listener): (PortKind, std::net::TcpListener),
+        (protocol, listener): (ProtocolKind, std::net::TcpListener),
         threads: &'a [ConnectionThread],
         stats: &'a Arc<Stats>,
         limit: ConnectionLimit,
@@ -81,7 +81,7 @@ impl<'a> Acceptor<'a> {
             threads,
             stats,
             limit: ConnectionLimit {
-                has_reserve: limit.has_reserve && protocol == PortKind::Native,
+                has_reserve: limit.has_reserve && protocol == ProtocolKind::Native,
                 ..limit
             },
             access,
@@ -156,18 +156,18 @@ impl<'a> Acceptor<'a> {
         let (mut stream, _) = self.access.admit(stream, kind).await?;
         let error = match self.protocol {
             #[cfg(feature = "gateway")]
-            PortKind::Http | PortKind::Grpc { .. } => {
+            ProtocolKind::Http | ProtocolKind::Grpc { .. } => {
                 let protocol = crate::net::gateway::protocol(self.protocol);
                 batchkv_gateway::refuse(protocol, stream, text).await;
                 return Ok(());
             }
-            PortKind::Native => {
+            ProtocolKind::Native => {
                 let mut out = SendBuffer::default();
                 write_error(&text, &mut out);
                 out.pending().to_vec()
             }
             #[cfg(feature = "resp")]
-            PortKind::Resp | PortKind::Sentinel => crate::resp::error_line(&text),
+            ProtocolKind::Resp | ProtocolKind::Sentinel => crate::resp::error_line(&text),
         };
         stream.write_all(&error).await?;
         stream.shutdown().await?;

@@ -5,12 +5,12 @@ use tokio::net::TcpStream;
 
 use crate::net::connection::ThreadContext;
 use crate::net::connection_limit::{OpenConnection, TooManyConnections};
-use crate::net::listeners::PortKind;
+use crate::net::listeners::ProtocolKind;
 use crate::stats::CloseReason;
 
 /// An accepted connection for the thread that serves it, or refuses it with a reason.
 pub(crate) struct AcceptedConnection {
-    pub(crate) protocol: PortKind,
+    pub(crate) protocol: ProtocolKind,
     pub(crate) stream: std::net::TcpStream,
     pub(crate) open: Result<OpenConnection, TooManyConnections>,
 }

@@ -13,14 +13,14 @@ use batchkv_protocol::{Partitioning, Refusal};
 
 use crate::dispatch::Store;
 use crate::executor::SendFuture;
-use crate::handle::Observer;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::budget::Budget;
 use crate::net::budget::shared_turn::{SharedTurn, WaitLocks};
 use crate::net::budget::turns::SHORT_BYTES_MAX;
 use crate::net::connection::ThreadContext;
-use crate::net::listeners::PortKind;
+use crate::net::listeners::ProtocolKind;
 use crate::net::socket_buffer::SocketBuffer;
+use crate::observer::Observer;
 use crate::stats::CloseReason;
 
 /// About the bytes of hyper's buffers for one connection.
@@ -112,12 +112,12 @@ impl Backend for ThisServer {
 /// then, because a member forwards operations to its own port, too.
 pub(crate) fn start<F: Future<Output = ()>>(
     (store, observer): (Arc<dyn Store>, Observer),
-    sockets: &[(PortKind, TcpListener)],
+    sockets: &[(ProtocolKind, TcpListener)],
     idle_timeout: Duration,
     shutdown: F,
 ) -> (Arc<Gateway>, impl Future<Output = ()> + use<F>) {
     let grpc = sockets.iter().find_map(|(protocol, _)| match protocol {
-        PortKind::Grpc { has_reflection } => Some(*has_reflection),
+        ProtocolKind::Grpc { has_reflection } => Some(*has_reflection),
         _ => None,
     });
     let backend = Box::new(ThisServer(store, observer));
@@ -132,9 +132,9 @@ pub(crate) fn start<F: Future<Output = ()>>(
     })
 }
 
-pub(crate) fn protocol(kind: PortKind) -> Protocol {
+pub(crate) fn protocol(kind: ProtocolKind) -> Protocol {
     match kind {
-        PortKind::Grpc { .. } => Protocol::Grpc,
+        ProtocolKind::Grpc { .. } => Protocol::Grpc,
         _ => Protocol::Http,
     }
 }

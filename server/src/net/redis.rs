@@ -8,14 +8,14 @@ use batchkv_security::{PeerAccess, SecureStream};
 use tokio::net::TcpStream;
 
 use crate::buffers::OutputBuffers;
-use crate::config::Config;
+use crate::config::{Config, RedisConfig};
 use crate::dyn_executor::DynExecutor;
 use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::member_api::MemberApi;
 use crate::native::session::{Progress, WindowBuffer};
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::Protocol;
-use crate::net::listeners::{Listeners, PortKind};
+use crate::net::listeners::{Listeners, ProtocolKind};
 use crate::resp::{Bytes, PortPair, RedisPorts, ServerState, Session, error_line};
 
 pub(crate) fn server_state(
@@ -23,16 +23,12 @@ pub(crate) fn server_state(
     listeners: &Listeners,
     member: Option<&dyn MemberApi>,
 ) -> io::Result<Arc<ServerState>> {
-    let mut state = ServerState::new(config, ports(listeners)?, member);
-    state.has_single_key_transactions = listeners.has_single_key_transactions;
-    if let Some(name) = &listeners.sentinel_name {
-        state.service_name = name.as_str().into();
-    }
-    Ok(Arc::new(state))
+    let ports = ports(&config.redis, listeners)?;
+    Ok(Arc::new(ServerState::new(config, ports, member)))
 }
 
 /// `None` if the server has no Redis port.
-fn ports(listeners: &Listeners) -> io::Result<Option<RedisPorts>> {
+fn ports(redis: &RedisConfig, listeners: &Listeners) -> io::Result<Option<RedisPorts>> {
     let native_ip = listeners.native().local_addr()?.ip();
     let pair = |wanted, advertised| {
         let sockets = listeners.sockets.iter().filter(|(kind, _)| *kind == wanted);
@@ -46,8 +42,8 @@ fn ports(listeners: &Listeners) -> io::Result<Option<RedisPorts>> {
             listeners.member_address.as_deref(),
         ))
     };
-    let data = pair(PortKind::Resp, listeners.redis_address.as_deref())?;
-    let sentinel = pair(PortKind::Sentinel, listeners.sentinel_address.as_deref())?;
+    let data = pair(ProtocolKind::Resp, redis.address.as_deref())?;
+    let sentinel = pair(ProtocolKind::Sentinel, redis.sentinel_address.as_deref())?;
     if data.is_none() && sentinel.is_some() {
         let reason =
             "a sentinel port has no Redis port to name: add a listener for ProtocolKind::Resp";

@@ -19,7 +19,7 @@ use crate::native::session::Session;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::connection::protocol::Protocol;
 use crate::net::connection::{self, ThreadContext};
-use crate::net::listeners::PortKind;
+use crate::net::listeners::ProtocolKind;
 
 /// The prefix of the names of threads that serve connections.
 pub(crate) const THREAD_NAME: &str = "server-";
@@ -109,14 +109,14 @@ async fn serve_connections<X: DynExecutor + ?Sized>(
         let context = context.clone();
         match accepted.protocol {
             #[cfg(feature = "gateway")]
-            PortKind::Http | PortKind::Grpc { .. } => {
+            ProtocolKind::Http | ProtocolKind::Grpc { .. } => {
                 connections.spawn_local(crate::net::gateway::serve(accepted, context))
             }
-            PortKind::Native => {
+            ProtocolKind::Native => {
                 connections.spawn_local(serve::<X, Session<X::Resumption>>(accepted, context))
             }
             #[cfg(feature = "resp")]
-            PortKind::Resp | PortKind::Sentinel => {
+            ProtocolKind::Resp | ProtocolKind::Sentinel => {
                 connections.spawn_local(serve::<X, crate::resp::Session<X>>(accepted, context))
             }
         };

@@ -148,10 +148,7 @@ pub(crate) enum WhenFull {
 }
 
 impl WhenFull {
-    pub(crate) fn eviction(
-        self,
-        max_bytes: Option<u64>,
-    ) -> Result<Option<(EvictionPolicy, u64)>, String> {
+    pub(crate) fn eviction(self, max_bytes: Option<u64>) -> Result<Option<EvictionPolicy>, String> {
         let policy = match self {
             Self::Refuse => return Ok(None),
             Self::EvictExpiring => EvictionPolicy::Expiring,
@@ -159,7 +156,8 @@ impl WhenFull {
         };
         let no_limit =
             "--when-full: only an engine in memory with a limit evicts: add --max-memory";
-        Ok(Some((policy, max_bytes.ok_or(no_limit)?)))
+        max_bytes.ok_or(no_limit)?;
+        Ok(Some(policy))
     }
 }
 

@@ -7,6 +7,7 @@ mod allocator;
 mod args;
 mod assignment;
 mod cluster_args;
+mod data_settings;
 mod features;
 mod gateway_args;
 mod help;
@@ -33,18 +34,18 @@ use anyhow::{Context as _, bail};
 use batchkv_cli::stop_signals::StopSignals;
 use batchkv_cli::terminal;
 use batchkv_security::{AccessControl, PeerSettings, ServerFiles};
-use batchkv_server::config::{Config, ExtendedConfig};
+use batchkv_server::config::Config;
 use batchkv_server::durable::{CHECKPOINT_AFTER_BYTES, Durability, SEGMENT_BYTES, run_durable};
 use batchkv_server::listeners::{Listeners, ProtocolKind};
 use batchkv_server::stats::Snapshot;
 use batchkv_server::{Observer, run};
 use batchkv_telemetry::container::Container;
 
+use data_settings::DataSettings;
 use metrics::metrics;
 use nix::sys::resource::{Resource, setrlimit};
 use report::{Rates, Report, ReportThread};
-use settings::{DataSettings, ServerSettings};
-use settings_list::settings_list;
+use settings::ServerSettings;
 use tokio::runtime::Builder;
 use tokio::time::timeout;
 
@@ -108,7 +109,6 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         bound,
         rates(&settings),
     )?;
-    let described = settings_list(&settings);
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let durability = settings.data.map(durability);
     let membership = { settings.cluster }
@@ -126,17 +126,12 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         let others = other_addresses(&access, others, metrics);
         let mut reporting = None;
         let started = |handle: batchkv_server::Handle| {
-            if let Some((policy, max_bytes)) = settings.eviction {
-                handle.evict_by(batchkv_store::Evictor::new(policy, max_bytes));
-            }
-            handle.describe(described);
             let observer = handle.observer();
             let _started_once = probed.observer.set(observer.clone());
             reporting = Some(report.start(observer.clone(), bound, others));
         };
         let listeners = listeners.guarded_by(access.clone());
-        let mut config = ExtendedConfig::from(settings.config);
-        config.former_limit = settings.former_limit;
+        let config = settings.config;
         let totals = match (membership, durability) {
             (Some(membership), _) => {
                 let served = member::run_member(config, membership, listeners, started, stopping);
@@ -149,7 +144,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             (None, Some(durability)) => {
                 run_durable(config, durability, listeners, started, stopping).await?
             }
-            (None, None) => Some(run(config.config, listeners, started, stopping).await?),
+            (None, None) => Some(run(config, listeners, started, stopping).await?),
         };
         match (totals, reporting) {
             (Some(totals), Some(reporting)) => conclude(reporting?, &totals),
@@ -266,26 +261,26 @@ fn bind_others(
         (ProtocolKind::Http, http, "http", "http http://"),
         #[cfg(feature = "gateway")]
         (ProtocolKind::Grpc { has_reflection }, grpc, "grpc", "grpc "),
+        #[cfg(feature = "resp")]
+        (
+            ProtocolKind::Sentinel,
+            redis.sentinel_listen,
+            "sentinel",
+            "sentinel ",
+        ),
+        #[cfg(feature = "resp")]
+        (
+            ProtocolKind::Sentinel,
+            redis.sentinel_external_listen,
+            "sentinel-external",
+            "sentinel-external ",
+        ),
     ];
     let (mut listeners, mut lines) = (Listeners::from(native), Vec::new());
-    listeners.has_single_key_transactions = redis.has_single_key_transactions;
-    listeners.redis_address = redis.advertise.clone();
-    listeners.sentinel_address = redis.sentinel_advertise.clone();
-    listeners.sentinel_name = redis.sentinel_name.clone();
     for &(protocol, address, flag, label) in ports {
         if let Some((listener, bound)) = bind_optional(address, &format!("--{flag}-listen"))? {
             listeners = listeners.and(protocol, listener);
             lines.push(format!("{label}{bound}"));
-        }
-    }
-    #[cfg(feature = "resp")]
-    for (address, flag) in [
-        (redis.sentinel_listen, "sentinel"),
-        (redis.sentinel_external_listen, "sentinel-external"),
-    ] {
-        if let Some((listener, bound)) = bind_optional(address, &format!("--{flag}-listen"))? {
-            listeners = listeners.and_sentinel(listener);
-            lines.push(format!("{flag} {bound}"));
         }
     }
     Ok((listeners, lines))

@@ -27,12 +27,15 @@ const PEER_PORT_OFFSET: u16 = 10_000;
 
 /// Whether a server that ended with this error can join again after a restart.
 pub(crate) fn has_lost_membership(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(MemberError::Lost(_)))
+    matches!(
+        error.downcast_ref(),
+        Some(MemberError::Lost(_) | MemberError::DroppedWhileJoining)
+    )
 }
 
 /// Whether the server has lost its membership before it had a replica.
 pub(crate) fn was_dropped_while_joining(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(MemberError::Lost(reason)) if reason == batchkv_cluster::node::DROPPED_WHILE_JOINING)
+    matches!(error.downcast_ref(), Some(MemberError::DroppedWhileJoining))
 }
 
 /// The settings of a cluster's member, validated.

@@ -2,7 +2,6 @@
 //! the server refuses writes before that.
 
 use batchkv_protocol::limits::BUFFER_BYTES_MAX;
-use batchkv_store::memory_limit::FormerLimit;
 
 const MIB: u64 = 1 << 20;
 /// Memory of the program without records: its code, threads, and the buffers of a few connections.
@@ -19,8 +18,6 @@ const BUFFERS_BYTES_MIN: u64 = 16 * MIB;
 /// Records get at least one part in this many.
 const RECORDS_PART: u64 = 4;
 
-/// Up to 0.1.1 a member reserved this much for each of its --partitions and for the directory, within the same part.
-const FORMER_LOG_BYTES: u64 = 32 * MIB;
 /// A container gets one thread per this many bytes, because each thread keeps buffers and free blocks.
 const BYTES_PER_THREAD: u64 = 32 * MIB;
 const THREADS_MIN: usize = 2;
@@ -43,56 +40,11 @@ pub(crate) fn check_member(limit_bytes: Option<u64>) -> anyhow::Result<()> {
 
 /// Upper bound on the bytes of records in a container with this limit.
 pub(crate) fn of_records(limit_bytes: u64, is_member: bool) -> u64 {
-    beside_logs(limit_bytes, u64::from(is_member) * LOGS_BYTES_MAX)
-}
-
-fn beside_logs(limit_bytes: u64, logs_bytes_max: u64) -> u64 {
-    let logs_bytes = logs_bytes_max.min(limit_bytes / LOGS_PART);
+    let logs_bytes = u64::from(is_member) * LOGS_BYTES_MAX.min(limit_bytes / LOGS_PART);
     let others_bytes = PROGRAM_BYTES + limit_bytes / BUFFERS_PART + logs_bytes;
     limit_bytes
         .saturating_sub(others_bytes)
         .max(limit_bytes / RECORDS_PART)
-}
-
-/// The default of an earlier release in the same container, if it was higher than today's.
-///
-/// Those releases knew only the `hard_limit_bytes`, at which the kernel kills. Above `limit_bytes` it throttles, so records stay below it.
-/// `partitions` is the flag of a member, and `None` outside a cluster.
-pub(crate) fn former(
-    limit_bytes: u64,
-    hard_limit_bytes: Option<u64>,
-    partitions: Option<u32>,
-) -> Option<FormerLimit> {
-    let logs_bytes = partitions.map_or(0, |it| u64::from(it + 1) * FORMER_LOG_BYTES);
-    let former_bytes = hard_limit_bytes
-        .map_or(u64::MAX, |hard| {
-            beside_logs(hard, logs_bytes.min(LOGS_BYTES_MAX))
-        })
-        .min(limit_bytes);
-    let default_bytes = of_records(limit_bytes, partitions.is_some());
-    if former_bytes <= default_bytes {
-        return None;
-    }
-    let warning = format!(
-        "the records need more than --max-memory {} MiB, which is the default in a container of {} MiB. So the server keeps the limit of \
-         earlier releases, {former} MiB. At a peak the kernel may stop it, or a snapshot may have to wait: raise the container's limit to \
-         {} MiB, and set --max-memory {former}MiB",
-        default_bytes / MIB,
-        limit_bytes / MIB,
-        container_for(former_bytes, partitions) / MIB,
-        former = former_bytes / MIB,
-    );
-    Some(FormerLimit::new(former_bytes, warning))
-}
-
-/// The least container whose default allows `record_bytes`, and in which a member can hold one of its `partitions` twice.
-fn container_for(record_bytes: u64, partitions: Option<u32>) -> u64 {
-    let second_copy_bytes = partitions.map_or(0, |it| record_bytes / u64::from(it));
-    let mut limit_bytes = (record_bytes + second_copy_bytes + PROGRAM_BYTES).next_multiple_of(MIB);
-    while of_records(limit_bytes, partitions.is_some()) < record_bytes {
-        limit_bytes += MIB;
-    }
-    limit_bytes
 }
 
 /// The default number of threads on a machine with `cores`.
@@ -135,29 +87,6 @@ mod tests {
             (8192, 7104),
         ];
         assert_eq!(cases.map(mib), [48, 108, 48, 144, 1024]);
-    }
-
-    #[test]
-    fn the_former_limit_is_the_default_of_365a309a() {
-        for (limit_mib, partitions, expected_mib) in [
-            (384, Some(1), Some(208)),
-            (1024, Some(4), Some(672)),
-            (1024, Some(16), None),
-            (256, Some(4), None),
-            (1024, None, None),
-        ] {
-            let limit = limit_mib * MIB;
-            let former = former(limit, Some(limit), partitions).map(|it| it.max_bytes / MIB);
-            assert_eq!(former, expected_mib, "{limit_mib} {partitions:?}");
-        }
-        let warning = former(384 * MIB, Some(384 * MIB), Some(1)).unwrap().warning;
-        assert!(warning.contains("limit to 503 MiB"), "{warning}");
-    }
-
-    #[test]
-    fn a_limit_that_earlier_releases_ignored_caps_the_former_one() {
-        let mib = |hard| former(1024 * MIB, hard, None).map(|it| it.max_bytes / MIB);
-        assert_eq!([None, Some(1200 * MIB)].map(mib), [Some(1024), Some(986)]);
     }
 
     #[test]

@@ -20,24 +20,28 @@ pub(crate) fn metrics(observer: &Observer, access: &AccessControl) -> Vec<Metric
         (
             "batchkv_cluster_full_servers",
             "Servers whose memory is full: their partitions refuse puts",
-            observer.full_servers(),
+            &now.full_servers,
         ),
         (
             "batchkv_cluster_full_disks",
             "Servers whose disk is full: partitions that need them refuse puts",
-            observer.full_disks(),
+            &now.full_disks,
         ),
     ] {
-        metrics.extend(servers.map(|full| metric(name, help, Value::Gauge(full.len() as u64))));
+        metrics.extend(
+            servers
+                .as_ref()
+                .map(|full| metric(name, help, Value::Gauge(full.len() as u64))),
+        );
     }
     metrics.extend(of_connections(now));
     metrics.extend(of_the_store(now));
     metrics.push(metric(
         "batchkv_server_memory_full",
         "1 while the server's memory is so full that it refuses puts, or at least the longest ones",
-        Value::Gauge(observer.is_memory_full().into()),
+        Value::Gauge(now.is_memory_full.into()),
     ));
-    metrics.extend(of_the_disk(observer.disk_refusal()));
+    metrics.extend(of_the_disk(now.disk_refusal));
     metrics.extend(of_access(access));
     metrics
 }

@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use batchkv_server::Handle;
-use batchkv_server::config::ExtendedConfig;
+use batchkv_server::config::Config;
 use batchkv_server::durable::Durability;
 use batchkv_server::listeners::Listeners;
 use batchkv_server::stats::Snapshot;
@@ -33,7 +33,7 @@ impl ClusterArgs {
 }
 
 pub(crate) async fn run_member(
-    _: ExtendedConfig,
+    _: Config,
     membership: ClusterSettings,
     _: Listeners,
     _: impl FnOnce(Handle),

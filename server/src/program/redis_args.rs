@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use batchkv_cli::listen_address::host_and_port;
 
+use batchkv_server::config::RedisConfig;
+
 use crate::features;
 
 const NAME_BYTES_MAX: usize = 128;
@@ -42,23 +44,28 @@ pub(crate) struct RedisArgs {
 
 #[derive(Debug)]
 #[cfg_attr(not(feature = "resp"), allow(dead_code))]
-pub(crate) struct RedisSettings {
+pub(crate) struct RedisListen {
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) external_listen: Option<SocketAddr>,
-    pub(crate) advertise: Option<String>,
     pub(crate) sentinel_listen: Option<SocketAddr>,
     pub(crate) sentinel_external_listen: Option<SocketAddr>,
-    pub(crate) sentinel_advertise: Option<String>,
-    pub(crate) sentinel_name: Option<String>,
-    pub(crate) has_single_key_transactions: bool,
 }
 
 impl RedisArgs {
+    pub(crate) fn config(&self) -> RedisConfig {
+        RedisConfig {
+            address: self.resp_advertise.clone(),
+            sentinel_address: self.sentinel_advertise.clone(),
+            sentinel_name: self.sentinel_name.clone(),
+            has_single_key_transactions: self.resp_single_key_transactions,
+        }
+    }
+
     /// `address` checks the address of a flag.
     pub(crate) fn validate(
         &self,
         address: impl Fn(&str, &Option<String>) -> Result<Option<SocketAddr>, String>,
-    ) -> Result<RedisSettings, String> {
+    ) -> Result<RedisListen, String> {
         features::check(
             "--resp-listen",
             self.resp_listen.is_some(),
@@ -86,7 +93,7 @@ impl RedisArgs {
             }
             Ok(address)
         };
-        Ok(RedisSettings {
+        Ok(RedisListen {
             listen: listener("--resp-listen", &self.resp_listen)?,
             external_listen: listener("--resp-external-listen", &self.resp_external_listen)?,
             sentinel_listen: listener("--sentinel-listen", &self.sentinel_listen)?,
@@ -94,10 +101,6 @@ impl RedisArgs {
                 "--sentinel-external-listen",
                 &self.sentinel_external_listen,
             )?,
-            sentinel_advertise: self.sentinel_advertise.clone(),
-            sentinel_name: self.sentinel_name.clone(),
-            advertise: self.resp_advertise.clone(),
-            has_single_key_transactions: self.resp_single_key_transactions,
         })
     }
 }

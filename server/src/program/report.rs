@@ -126,7 +126,7 @@ impl ReportThread {
     /// Waits until the totals are written. Returns whether all output since the start was written.
     pub(crate) fn finish(self, totals: &Snapshot) -> bool {
         // If the thread has ended, `recv_timeout` below reports it.
-        let _ = self.totals.send(*totals);
+        let _ = self.totals.send(totals.clone());
         let written = self.written.recv_timeout(TOTALS_TIME);
         if written == Err(RecvTimeoutError::Timeout) {
             tracing::error!("the totals are not written: the output is blocked");
@@ -222,7 +222,7 @@ impl Report {
                 rate(done.executed())
             ));
         }
-        self.last = *now;
+        self.last = now.clone();
         self.last_time = Instant::now();
         self.row(now);
     }
@@ -275,15 +275,15 @@ impl Report {
 
     /// Reports when the store becomes full, and when it has room again.
     fn report_memory(&mut self, observer: &Observer, now: &Snapshot) {
-        let full_servers = observer.full_servers().unwrap_or_default();
+        let full_servers = now.full_servers.as_deref().unwrap_or_default();
         let has_refused = now.out_of_memory() > self.last.out_of_memory();
-        let is_full = has_refused || observer.is_memory_full() || !full_servers.is_empty();
+        let is_full = has_refused || now.is_memory_full || !full_servers.is_empty();
         match (
             std::mem::replace(&mut self.is_memory_short, is_full),
             is_full,
         ) {
             (false, true) => {
-                let which = match &full_servers[..] {
+                let which = match full_servers {
                     [] => format!("the store is full with {} bytes", now.usage.memory_bytes),
                     ids => format!("the memory of the servers {ids:?} is full"),
                 };

@@ -1,51 +1,29 @@
 //! Turns the command line into [`ServerSettings`], or into a usage error with exit code 2.
 
-use batchkv_store::EvictionPolicy;
-use batchkv_store::memory_limit::FormerLimit;
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use crate::args::{Args, EngineName, MEMORY_BYTES_PER_PARTITION_MIN};
 use crate::assignment::MapFlags;
+use crate::data_settings::DataSettings;
 use crate::gateway_args::GatewaySettings;
 use crate::logging::LogArgs;
 use crate::member::ClusterSettings;
-use crate::redis_args::RedisSettings;
+use crate::redis_args::RedisListen;
+use crate::settings_list::settings_list;
 use crate::{features, memory_limit};
 use batchkv_cli::parse_with_config;
 use batchkv_protocol::PartitionMap;
-use batchkv_protocol::limits::{BUFFER_BYTES_MAX, PARTITIONS_DEFAULT};
+use batchkv_protocol::limits::BUFFER_BYTES_MAX;
 use batchkv_security::{PeerSettings, ServerFiles};
 use batchkv_server::config::{Config, EngineKind};
-use batchkv_server::durable::{StoredAssignment, SyncPolicy};
+use batchkv_server::durable::StoredAssignment;
 use batchkv_telemetry::container::Container;
 #[cfg(feature = "lsm")]
 use batchkv_telemetry::memory_bytes;
 use clap::CommandFactory;
 use clap::error::ErrorKind;
-
-/// The data directory and its sync policy.
-#[derive(Debug)]
-pub(crate) struct DataSettings {
-    pub(crate) directory: PathBuf,
-    pub(crate) sync: SyncPolicy,
-}
-
-impl DataSettings {
-    fn of(args: &Args) -> Result<Option<Self>, String> {
-        match (&args.data_dir, args.sync) {
-            (None, None) => Ok(None),
-            (None, Some(_)) => {
-                Err("--sync applies only to a data directory: add --data-dir".to_owned())
-            }
-            (Some(directory), sync) => Ok(Some(Self {
-                directory: directory.clone(),
-                sync: sync.unwrap_or(SyncPolicy::Always),
-            })),
-        }
-    }
-}
 
 /// The program's settings, validated.
 #[derive(Debug)]
@@ -55,9 +33,7 @@ pub(crate) struct ServerSettings {
     /// The flags that a server lacks whose addresses others can reach.
     pub(crate) missing_for_strangers: Option<String>,
     pub(crate) listen: SocketAddr,
-    /// What a full store evicts, and its limit.
-    pub(crate) eviction: Option<(EvictionPolicy, u64)>,
-    pub(crate) redis: RedisSettings,
+    pub(crate) redis: RedisListen,
     pub(crate) gateway: GatewaySettings,
     pub(crate) metrics_listen: Option<SocketAddr>,
     pub(crate) stats_file: Option<PathBuf>,
@@ -70,7 +46,6 @@ pub(crate) struct ServerSettings {
     /// The data directory, if there is one.
     pub(crate) data: Option<DataSettings>,
     pub(crate) config: Config,
-    pub(crate) former_limit: Option<FormerLimit>,
 }
 
 /// Parses a command line, which begins with the program's name.
@@ -106,8 +81,7 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
     let partitions = map.partitioning().partitions();
     check_memory(&args, partitions)?;
     let is_member = cluster.is_some();
-    let container = Container::here();
-    let limit_bytes = container.memory_limit_bytes();
+    let limit_bytes = Container::here().memory_limit_bytes();
     let default_bytes = limit_bytes.map(|limit| memory_limit::of_records(limit, is_member));
     let max_memory_bytes = args
         .max_memory
@@ -123,16 +97,7 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
         .threads
         .unwrap_or(memory_limit::threads(limit_bytes, cores));
     let eviction = args.when_full.eviction(max_memory_bytes)?;
-    // A single cache takes writes under any limit.
-    let may_need_former_limit =
-        args.max_memory.is_none() && engine.is_in_memory() && (is_member || eviction.is_none());
-    let former_limit = limit_bytes
-        .filter(|_| may_need_former_limit)
-        .and_then(|limit| {
-            let partitions = args.partitions.unwrap_or(PARTITIONS_DEFAULT);
-            let hard_limit = container.hard_memory_limit_bytes();
-            memory_limit::former(limit, hard_limit, is_member.then_some(partitions))
-        });
+    let description = settings_list(engine, data.as_ref());
     let missing_for_strangers = args.access.missing_for_strangers();
     Ok(ServerSettings {
         access,
@@ -143,8 +108,6 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
         metrics_listen,
         stats_file: args.stats_file,
         resources_file: args.resources_file,
-        eviction,
-        former_limit,
         log: args.log,
         check: args.check,
         cluster,
@@ -156,9 +119,12 @@ fn validate(args: Args) -> Result<ServerSettings, String> {
             engine,
             threads,
             max_memory_bytes,
+            eviction,
             buffer_bytes_max: buffer_bytes_max.unwrap_or(BUFFER_BYTES_MAX),
             max_connections: args.max_connections,
             idle_timeout: args.idle_timeout,
+            redis: args.redis.config(),
+            description,
         },
     })
 }
@@ -243,6 +209,7 @@ fn check_memory(args: &Args, partitions: u32) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use batchkv_server::durable::SyncPolicy;
     use std::time::Duration;
 
     use super::*;

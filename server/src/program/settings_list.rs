@@ -4,11 +4,14 @@ use batchkv_server::config::EngineKind;
 use batchkv_server::durable::SyncPolicy;
 use batchkv_telemetry::file_system;
 
-use crate::settings::ServerSettings;
+use crate::data_settings::DataSettings;
 
 /// Each setting with its name. The last two are there if the server has a data directory.
-pub(crate) fn settings_list(settings: &ServerSettings) -> Vec<(String, String)> {
-    let engine = match settings.config.engine {
+pub(crate) fn settings_list(
+    engine: EngineKind,
+    data: Option<&DataSettings>,
+) -> Vec<(String, String)> {
+    let engine = match engine {
         EngineKind::Partitioned => "partitioned",
         EngineKind::Dashmap => "dashmap",
         #[cfg(feature = "lsm")]
@@ -19,7 +22,7 @@ pub(crate) fn settings_list(settings: &ServerSettings) -> Vec<(String, String)> 
         ("version", batchkv_version::VERSION.to_owned()),
         ("commit", batchkv_version::COMMIT.to_owned()),
     ];
-    if let Some(data) = &settings.data {
+    if let Some(data) = data {
         let sync = match data.sync {
             SyncPolicy::Always => "always".to_owned(),
             SyncPolicy::Interval(time) => format!("interval:{time:?}"),

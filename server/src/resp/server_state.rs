@@ -12,6 +12,8 @@ use super::sentinel::{Discoveries, RedisPorts};
 use crate::config::Config;
 use crate::executor::member_api::MemberApi;
 
+const SERVICE_NAME_DEFAULT: &str = "batchkv";
+
 /// Queues of keys, scripts, cursors, counters and settings.
 pub(crate) struct ServerState {
     pub(super) queues: Arc<KeyQueues>,
@@ -24,8 +26,8 @@ pub(crate) struct ServerState {
     pub(super) max_connections: Option<u64>,
     pub(super) discoveries: Discoveries,
     /// The name by which clients in Sentinel mode ask for the primary.
-    pub(crate) service_name: Arc<str>,
-    pub(crate) has_single_key_transactions: bool,
+    pub(super) service_name: Arc<str>,
+    pub(super) has_single_key_transactions: bool,
 }
 
 /// For a session without a socket.
@@ -39,7 +41,7 @@ impl Default for ServerState {
             started: Instant::now(),
             ports: None,
             discoveries: Discoveries::default(),
-            service_name: "batchkv".into(),
+            service_name: SERVICE_NAME_DEFAULT.into(),
             max_connections: None,
             has_single_key_transactions: false,
         }
@@ -66,6 +68,13 @@ impl ServerState {
             ports,
             scripts,
             max_connections: Some(config.max_connections),
+            service_name: config
+                .redis
+                .sentinel_name
+                .as_deref()
+                .unwrap_or(SERVICE_NAME_DEFAULT)
+                .into(),
+            has_single_key_transactions: config.redis.has_single_key_transactions,
             ..Self::default()
         }
     }

@@ -45,6 +45,9 @@ fn with_engine(
         buffer_bytes_max,
         max_connections: 100,
         idle_timeout: Duration::from_secs(60),
+        eviction: None,
+        redis: Default::default(),
+        description: Vec::new(),
     };
     let (stop, stopped) = oneshot::channel::<()>();
     let server = std::thread::spawn(move || {

@@ -65,6 +65,9 @@ fn with_server<E: Engine, T>(engine: E, clients: impl FnOnce(&str, &str) -> T) -
         buffer_bytes_max: BUFFER_BYTES_MAX,
         max_connections: 100,
         idle_timeout: Duration::from_secs(60),
+        eviction: None,
+        redis: Default::default(),
+        description: Vec::new(),
     };
     let [native, redis] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
     let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();

@@ -34,7 +34,9 @@ impl Bench {
                 Dispatcher::new(
                     executor.clone(),
                     map.partitioning(),
+                    String::new(),
                     Default::default(),
+                    batchkv_protocol::limits::BUFFER_BYTES_MAX,
                     |_, _| (),
                 ),
                 Arc::new(Stats::new(1)),

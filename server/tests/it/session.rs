@@ -70,7 +70,7 @@ impl Bench {
             status: Status::default,
             memory_bytes: 1 << 30,
             max_memory_bytes: Some(1 << 20),
-            details: Arc::default(),
+            details: None,
             clock,
         });
         let mut bench = Self {

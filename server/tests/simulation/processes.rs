@@ -139,6 +139,7 @@ impl SimCluster {
                     self.read_by,
                     durability,
                     limit,
+                    self.eviction.get(),
                 )
                 .await;
                 if !started.as_ref().is_err_and(StartError::is_transient) {
@@ -149,9 +150,6 @@ impl SimCluster {
         let started = timeout(TIMEOUT, started).await;
         let server = started.map_err(|_| format!("machine {number} is not taken in"))?;
         let server = server.map_err(|error| format!("machine {number}: {error}"))?;
-        if let Some(policy) = self.eviction.get() {
-            server.redis.evict(policy, self.limit_bytes.get()(number));
-        }
         let id = server.member.id();
         self.log(format!("machine {number} is server {id}, at {address}"));
         machine.server.replace(Some(Rc::new(server)));

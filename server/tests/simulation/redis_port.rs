@@ -10,7 +10,6 @@ use batchkv_server::executor::Executor;
 use batchkv_server::resp::{Bytes, Session};
 use batchkv_server::session::{Progress, WindowBuffer};
 use batchkv_server::stats::Stats;
-use batchkv_store::{EvictionPolicy, Evictor};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -32,12 +31,6 @@ impl<X: Executor> RedisPort<X> {
             first: Session::new(dispatcher, Arc::new(Stats::new(1))),
             connections: RefCell::default(),
         }
-    }
-
-    /// Makes the server a cache.
-    pub(crate) fn evict(&self, policy: EvictionPolicy, max_bytes: u64) {
-        let slot = self.executor.evictor().unwrap();
-        slot.set(Evictor::new(policy, max_bytes)).unwrap();
     }
 
     /// Sends a pipeline on a new connection. The client pauses whenever the output is full.

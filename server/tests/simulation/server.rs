@@ -23,8 +23,8 @@ use batchkv_server::shared_map::SharedMap;
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_simulation::net::{Listener, Stream};
 use batchkv_simulation::stall;
-use batchkv_store::Dashmap;
 use batchkv_store::memory_limit::engine_limit;
+use batchkv_store::{Dashmap, EvictionPolicy, Evictor};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -96,6 +96,7 @@ impl Server {
         read_by: LeaderCheck,
         durability: Option<Durability>,
         max_memory_bytes: Option<u64>,
+        eviction: Option<EvictionPolicy>,
     ) -> Result<Self, StartError> {
         let settings = NodeSettings {
             address: reached.address,
@@ -109,6 +110,8 @@ impl Server {
             entry,
             dead_after: DEAD_TIME,
             move_bytes_per_second: None,
+            max_memory_bytes,
+            container: None,
             workers: 2,
             durability,
             notice: Arc::new(drop),
@@ -119,16 +122,20 @@ impl Server {
         let partitioning = map.partitioning();
         let map = Arc::new(SharedMap::new(&map, member.servers()));
         member.set_ownership_listener(map.clone());
-        let executor = ReplicatedExecutor::new(
-            &member,
-            map.clone(),
-            server_index,
-            read_by,
-            max_memory_bytes,
-        );
+        let evictor = eviction
+            .zip(max_memory_bytes)
+            .map(|(policy, max_bytes)| Evictor::new(policy, max_bytes));
+        let executor =
+            ReplicatedExecutor::new(&member, map.clone(), server_index, read_by, evictor);
         let executor = Arc::new(executor);
-        let own = (reached.at.to_string(), AccessControl::default());
-        let dispatcher = Dispatcher::new(Arc::clone(&executor), partitioning, own, |_, _| {});
+        let dispatcher = Dispatcher::new(
+            Arc::clone(&executor),
+            partitioning,
+            reached.at.to_string(),
+            AccessControl::default(),
+            BUFFER_BYTES_MAX,
+            |_, _| {},
+        );
         let redis = RedisPort::new(Arc::clone(&executor), Arc::clone(&dispatcher));
         let service = Rc::new(Service {
             executor,
@@ -139,7 +146,7 @@ impl Server {
                 status: Status::default,
                 memory_bytes: 0,
                 max_memory_bytes: None,
-                details: Arc::default(),
+                details: None,
                 clock: Instant::now,
             }),
             budget: Arc::new(Budget::new(BUFFER_BYTES_MAX)),

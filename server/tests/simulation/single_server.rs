@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_protocol::PartitionMap;
+use batchkv_protocol::limits::BUFFER_BYTES_MAX;
 use batchkv_security::AccessControl;
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::dispatch::Dispatcher;
@@ -46,17 +47,22 @@ impl SingleServer {
             buffer_bytes_max: u64::MAX,
             max_connections: u64::MAX,
             idle_timeout: Duration::MAX,
+            eviction: world.eviction.get(),
+            redis: Default::default(),
+            description: Vec::new(),
         };
         if !world.has_disks {
             let engine = Store::new(PARTITIONS, config.max_memory_bytes);
             let map = Arc::new(SharedMap::new(&config.map, Vec::new()));
-            let executor = ImmediateExecutor::new(engine, map, 0).listing();
-            return Self::InMemory(port(world, &config, Arc::new(executor)));
+            let executor = ImmediateExecutor::new(engine, map, 0)
+                .listing()
+                .evicting(config.evictor());
+            return Self::InMemory(port(&config, Arc::new(executor)));
         }
         let engine = Store::new(PARTITIONS, engine_limit(config.max_memory_bytes));
         let executor = DurableExecutor::simulated(&config, &durability(disk(0)), engine);
         let executor = Arc::new(executor.unwrap());
-        let port = port(world, &config, Arc::clone(&executor));
+        let port = port(&config, Arc::clone(&executor));
         let mut committer = JoinSet::new();
         committer.spawn_local(async move {
             loop {
@@ -79,13 +85,15 @@ impl SingleServer {
     }
 }
 
-fn port<X: Executor>(world: &SimCluster, config: &Config, executor: Arc<X>) -> RedisPort<X> {
-    let own = (String::new(), AccessControl::default());
+fn port<X: Executor>(config: &Config, executor: Arc<X>) -> RedisPort<X> {
     let partitioning = config.map.partitioning();
-    let dispatcher = Dispatcher::new(Arc::clone(&executor), partitioning, own, |_, _| {});
-    let port = RedisPort::new(executor, dispatcher);
-    if let Some(policy) = world.eviction.get() {
-        port.evict(policy, LIMIT_BYTES);
-    }
-    port
+    let dispatcher = Dispatcher::new(
+        Arc::clone(&executor),
+        partitioning,
+        String::new(),
+        AccessControl::default(),
+        BUFFER_BYTES_MAX,
+        |_, _| {},
+    );
+    RedisPort::new(executor, dispatcher)
 }

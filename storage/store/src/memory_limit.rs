@@ -23,11 +23,6 @@ const FULL_PART: u64 = 8;
 /// What an engine may exceed twice the limit by. Only writes that other servers have admitted can take it there.
 const ENGINE_EXCESS_BYTES: u64 = 256 << 20;
 
-/// The bytes that a first expiry time adds to a record of the default engine.
-const EXPIRY_BYTES: u64 = 16;
-/// Puts in flight take a store less than one part in this many of the limit beyond its headroom.
-const OVERSHOOT_PART: u64 = 100;
-
 /// The limit for the engine of a server with the limit `max_bytes`.
 #[must_use]
 pub fn engine_limit(max_bytes: Option<u64>) -> Option<u64> {
@@ -96,38 +91,6 @@ pub fn expiring_records(engine: &(impl Exportable + ?Sized), partitions: u32) ->
         None => 0,
     };
     (0..partitions).map(count).sum()
-}
-
-/// The higher default limit that an earlier release had in the same container. A server keeps it if its records need it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FormerLimit {
-    /// The limit.
-    pub max_bytes: u64,
-    /// The message for the operator of a server that keeps it.
-    pub warning: String,
-}
-
-impl FormerLimit {
-    /// A limit with its warning.
-    #[must_use]
-    pub fn new(max_bytes: u64, warning: String) -> Self {
-        Self { max_bytes, warning }
-    }
-
-    /// Whether the records exceed what `max_bytes` admits, so that an earlier release must have stored them.
-    /// `record_bytes` excludes the copies that snapshots make.
-    #[must_use]
-    pub fn is_needed(
-        engine: &(impl Exportable + ?Sized),
-        partitions: u32,
-        record_bytes: u64,
-        max_bytes: u64,
-    ) -> bool {
-        let admitted_bytes = max_bytes - max_bytes / HEADROOM_PART + max_bytes / OVERSHOOT_PART;
-        let allowed_bytes = admitted_bytes + engine.read_version_bytes();
-        record_bytes > allowed_bytes
-            && record_bytes > allowed_bytes + expiring_records(engine, partitions) * EXPIRY_BYTES
-    }
 }
 
 pub(crate) fn full_below(max_bytes: u64) -> u64 {
@@ -199,32 +162,6 @@ impl Drop for Reservation {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_records_beyond_the_limit_need_a_former_one() {
-        use batchkv_protocol::record::{Effect, Meta, Record};
-        const MAX_BYTES: u64 = 8 << 20;
-        let engine = crate::Partitioned::new(1, None);
-        let meta = Meta {
-            version: 1,
-            deadline: 1,
-        };
-        let expiring = |_| Effect::Write(Record { value: b"", meta });
-        engine
-            .modify(0, b"expiring"[..].into(), &mut Vec::new(), expiring)
-            .unwrap();
-        let mut keys = 0_u32..;
-        let mut is_needed_after_filling = |bytes| {
-            while has_room(&engine, bytes, 100) {
-                engine
-                    .import(0, &keys.next().unwrap().to_le_bytes(), &[7; 100])
-                    .unwrap();
-            }
-            FormerLimit::is_needed(&engine, 1, engine.live_bytes(), MAX_BYTES)
-        };
-        assert!(!is_needed_after_filling(MAX_BYTES));
-        assert!(is_needed_after_filling(MAX_BYTES + MAX_BYTES / 10));
-    }
 
     #[test]
     fn the_cache_of_another_thread_costs_only_a_small_part_of_the_room() {

@@ -23,6 +23,9 @@ pub(crate) fn start(index: u32, servers: u32) -> String {
         buffer_bytes_max: 1 << 30,
         max_connections: 10,
         idle_timeout: Duration::from_secs(60),
+        eviction: None,
+        redis: Default::default(),
+        description: Vec::new(),
     };
     thread::spawn(|| {
         let runtime = runtime::Builder::new_current_thread().enable_all().build();

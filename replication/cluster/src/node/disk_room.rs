@@ -132,7 +132,7 @@ impl DiskRoom {
     }
 
     /// The live servers whose disks are full. `me` is this server's id.
-    pub(super) fn full_servers(&self, me: u64) -> BTreeSet<u64> {
+    pub fn full_servers(&self, me: u64) -> BTreeSet<u64> {
         let own = self.is_full().then_some(me);
         self.others.lock().keys().copied().chain(own).collect()
     }

@@ -76,7 +76,7 @@ pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
 pub use self::room::Room;
 pub use self::service_facts::{ClusterTotals, ServiceFacts};
 pub use self::settings::{JoinMode, NodeSettings};
-pub use self::shared::{DROPPED_WHILE_JOINING, EndReason, OwnershipListener};
+pub use self::shared::{EndReason, OwnershipListener};
 pub use self::start_error::StartError;
 pub use crate::cluster_clock::ClusterClock;
 pub use crate::gossip::LocalReplica;
@@ -84,12 +84,11 @@ pub use crate::gossip::LocalReplica;
 use self::shared::NodeShared;
 use crate::gossip::Load;
 use crate::ownership;
-use crate::state_machines::{ContainerMemory, PartitionSlots, ProposalContext};
+use crate::state_machines::{PartitionSlots, ProposalContext};
 use batchkv_consensus::ReadPoller;
 use batchkv_protocol::join::Intent;
 use batchkv_protocol::{JoinAnswer, JoinRequest, PartitionMap, ServerAddress};
 use batchkv_store::Exportable;
-use batchkv_store::memory_limit::FormerLimit;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::task::JoinHandle;
@@ -202,31 +201,6 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     #[must_use]
     pub fn snapshot_partitions(&self) -> Vec<u32> {
         self.shared.import_room.snapshot_partitions.lock().clone()
-    }
-
-    /// Sets the limit for records, and the limits for logs and snapshots that follow from it. Call it once.
-    pub fn limit_memory(&self, max_bytes: u64) {
-        self.shared.room.limit(max_bytes);
-        let slots = self.shared.slots.engine_partitions();
-        self.shared
-            .room
-            .imports
-            .keep_former_limit_if_exceeded(&*self.shared.engine, slots);
-        // If consensus has ended, the server ends too.
-        let _ended = self
-            .shared
-            .consensus
-            .limit_logs(system::log_pool_bytes(max_bytes));
-    }
-
-    /// Lets that limit rise to the one of an earlier release, if the records need it. Call it before [`Self::limit_memory`].
-    pub fn allow_former_limit(&self, former: FormerLimit) {
-        let _already_set = self.shared.room.imports.former_limit.set(former);
-    }
-
-    /// Makes snapshots wait while they would take the server beyond its container. Only the first call counts.
-    pub fn limit_snapshots(&self, container: Box<dyn ContainerMemory>) {
-        let _already_set = self.shared.import_room.container.set(container);
     }
 
     /// The memory that puts may still take.

@@ -115,7 +115,7 @@ pub struct Room<E> {
 }
 
 impl<E: Engine> Room<E> {
-    pub(super) fn new(engine: Arc<E>, partitions: usize) -> Self {
+    pub(super) fn new(engine: Arc<E>, partitions: usize, max_bytes: Option<u64>) -> Self {
         let unlimited = |_| VotersRoom {
             ceiling: NO_CEILING.into(),
             silent_ceiling: NO_CEILING.into(),
@@ -124,28 +124,12 @@ impl<E: Engine> Room<E> {
         };
         Self {
             engine,
-            imports: Arc::default(),
+            imports: Arc::new(ImportMemory::new(max_bytes)),
             others: Mutex::default(),
             voters: (0..partitions).map(unlimited).collect(),
             servers: AtomicU64::new(1),
             reservations: Reservations::default(),
             disk_bytes_max: AtomicU64::new(u64::MAX),
-        }
-    }
-
-    /// Sets this server's limit. Only the first call counts.
-    pub fn limit(&self, max_bytes: u64) {
-        let _already_set = self.imports.configured_bytes.set(max_bytes);
-    }
-
-    /// Switches a full member to the former limit, if another member announces that limit.
-    pub(super) fn follow_former_limit(&self) {
-        let Some(former) = self.imports.former_limit.get() else {
-            return;
-        };
-        let has_former = |other: &LimitedServer| other.max_bytes == former.max_bytes;
-        if self.others.lock().values().any(has_former) {
-            self.imports.keep_former_limit_if_full(&*self.engine);
         }
     }
 
@@ -158,7 +142,7 @@ impl<E: Engine> Room<E> {
     /// This server's limit and room; `None` without a limit.
     #[must_use]
     pub fn own(&self) -> Option<MemoryRoom> {
-        let max_bytes = self.imports.max_bytes()?;
+        let max_bytes = self.imports.max_bytes?;
         let mut room_bytes = memory_limit::room_bytes(&*self.engine, max_bytes);
         let disk_bytes_max = self.disk_bytes_max.load(Ordering::Relaxed);
         if disk_bytes_max < max_bytes {
@@ -268,7 +252,7 @@ impl<E: Engine> Room<E> {
     }
 
     /// The servers that are full, as far as this one knows. `me` is its id.
-    pub(super) fn full_servers(&self, me: u64) -> Vec<u64> {
+    pub fn full_servers(&self, me: u64) -> Vec<u64> {
         let servers = self.of_servers(me).into_iter();
         let full = servers.filter(|(_, it)| memory_limit::is_full(it.room_bytes, it.max_bytes));
         full.map(|(id, _)| id).collect()
@@ -367,7 +351,7 @@ mod tests {
     #[test]
     fn puts_right_after_a_snapshot_count_against_the_announced_room() {
         let engine = Arc::new(Dashmap::new(1, None));
-        let room = Room::new(Arc::clone(&engine), 1);
+        let room = Room::new(Arc::clone(&engine), 1, None);
         room.voters[0].ceiling.store(MAX_BYTES, Ordering::Relaxed);
         room.voters[0]
             .announced_bytes
@@ -393,7 +377,7 @@ mod tests {
     #[test]
     fn the_estimate_is_final_only_for_a_voter_without_a_recent_usable_announcement() {
         let engine = Arc::new(Dashmap::new(1, None));
-        let room = Room::new(Arc::clone(&engine), 1);
+        let room = Room::new(Arc::clone(&engine), 1, None);
         let fits = |now, value_bytes: u64| {
             room.voters[0].update(&[&room.others.lock()[&2]], now);
             let put = Operation::Put {
@@ -423,42 +407,9 @@ mod tests {
     }
 
     #[test]
-    fn a_running_member_takes_the_former_limit_only_from_another_one() {
-        const FORMER_BYTES: u64 = 2 * MAX_BYTES;
-        let engine = Arc::new(Dashmap::new(1, None));
-        let room = Room::new(Arc::clone(&engine), 1);
-        room.limit(MAX_BYTES);
-        let former = memory_limit::FormerLimit::new(FORMER_BYTES, String::new());
-        room.imports.former_limit.set(former).unwrap();
-        let limit_beside = |max_bytes| {
-            let memory = Some(MemoryRoom {
-                max_bytes,
-                room_bytes: 0,
-            });
-            room.receive(
-                2,
-                Announcement {
-                    memory,
-                    ..announcement(0)
-                },
-                Duration::ZERO,
-            );
-            room.follow_former_limit();
-            room.own().unwrap().max_bytes
-        };
-        assert_eq!(limit_beside(FORMER_BYTES), MAX_BYTES);
-        engine
-            .import(0, b"key", &vec![0; MAX_BYTES as usize])
-            .unwrap();
-        assert_eq!(limit_beside(MAX_BYTES), MAX_BYTES);
-        assert_eq!(limit_beside(FORMER_BYTES), FORMER_BYTES);
-    }
-
-    #[test]
     fn a_second_copy_of_a_partition_makes_no_server_full() {
         let engine = Arc::new(Dashmap::new(1, None));
-        let room = Room::new(Arc::clone(&engine), 1);
-        room.limit(MAX_BYTES);
+        let room = Room::new(Arc::clone(&engine), 1, Some(MAX_BYTES));
         room.receive(2, announcement(MAX_BYTES / 2), Duration::ZERO);
         let import = room.imports.begin(1, 1);
         engine
@@ -474,7 +425,7 @@ mod tests {
 
     #[test]
     fn a_server_with_a_second_copy_keeps_its_earlier_room() {
-        let room = Room::new(Arc::new(Dashmap::new(1, None)), 1);
+        let room = Room::new(Arc::new(Dashmap::new(1, None)), 1, None);
         room.receive(2, announcement(MAX_BYTES / 2), Duration::ZERO);
         room.receive(
             2,

@@ -1,5 +1,6 @@
 //! The settings that a member starts with.
 
+use crate::state_machines::ContainerMemory;
 use batchkv_journal::Durability;
 use batchkv_security::AccessControl;
 use std::net::TcpListener;
@@ -30,6 +31,10 @@ pub struct NodeSettings {
     /// Maximum rate at which this server copies partitions to others, in bytes a second; `None`: half of the free
     /// capacity.
     pub move_bytes_per_second: Option<u64>,
+    /// The memory limit for records, from which those for logs and snapshots follow.
+    pub max_memory_bytes: Option<u64>,
+    /// Snapshots wait while they would take the server beyond this container's memory.
+    pub container: Option<Box<dyn ContainerMemory>>,
     /// Threads that apply entries.
     pub workers: usize,
     /// Durable storage of the server; `None`: the data is in memory only.

@@ -35,16 +35,13 @@ use tokio::time::Instant;
 const REPLACED: &str = "the cluster took this server for dead while it was silent, and has replaced its replicas: \
                                    start it again, and it joins as a new server";
 
-/// The reason of a server that has lost its membership, but no data. It may join again at once.
-/// Callers compare this text, because [`EndReason`] is exhaustive and can get no variant.
-pub const DROPPED_WHILE_JOINING: &str =
-    "the cluster has dropped this server, which was silent before it had a replica";
-
 /// Why a server is no longer a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EndReason {
     /// An operator drained it, and other servers hold all of its data.
     Drained,
+    /// The cluster has dropped it before it had a replica. No data is lost, so it may join again at once.
+    DroppedWhileJoining,
     /// It can no longer be a member under its id, for this reason.
     Lost(String),
 }
@@ -140,7 +137,6 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
         now: Duration,
     ) {
         self.room.imports.settle(now);
-        self.room.follow_former_limit();
         self.room.update(directory, local, now);
         self.expect_checkpoint(local);
     }
@@ -192,13 +188,11 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
     /// The reason for the end of a server that the cluster has taken for dead.
     pub(super) fn replaced(&self) -> EndReason {
         self.note_replicas();
-        let has_had_replica = self.has_had_replica.load(Ordering::Relaxed);
-        let reason = if has_had_replica {
-            REPLACED
+        if self.has_had_replica.load(Ordering::Relaxed) {
+            EndReason::Lost(REPLACED.to_owned())
         } else {
-            DROPPED_WHILE_JOINING
-        };
-        EndReason::Lost(reason.to_owned())
+            EndReason::DroppedWhileJoining
+        }
     }
 
     /// Ends the membership for good: at its next start the server joins as a new one.

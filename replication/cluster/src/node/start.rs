@@ -46,6 +46,9 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
     }
     consensus.set_snapshot_rules(copy_options::rules(settings.move_bytes_per_second, notice))?;
     let (groups, disk_state) = recover(&consensus, restored.journal, &identity).await?;
+    if let Some(max_bytes) = settings.max_memory_bytes {
+        consensus.limit_logs(system::log_pool_bytes(max_bytes))?;
+    }
     let (messages_sender, messages) = mpsc::channel(MESSAGES_MAX);
     consensus.receive_messages(messages_sender)?;
     let (machine, mut directory) = DirectoryMachine::new(restored.directory);
@@ -60,7 +63,11 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         consensus.save_metadata(identity.encode().into()).await?;
     }
     let replicas = store.take_replicas();
-    let room = Arc::new(Room::new(Arc::clone(&store.engine), partitions));
+    let room = Arc::new(Room::new(
+        Arc::clone(&store.engine),
+        partitions,
+        settings.max_memory_bytes,
+    ));
     let disk = settings.durability.is_some().then(|| disk_state.clone());
     let shared = Arc::new(NodeShared {
         id: identity.server,
@@ -71,7 +78,11 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         directory,
         directory_receiver,
         identity: Mutex::new(identity),
-        import_room: Arc::new(ImportRoom::new(Arc::clone(&room.imports), disk)),
+        import_room: Arc::new(ImportRoom::new(
+            Arc::clone(&room.imports),
+            settings.container,
+            disk,
+        )),
         room,
         service: Arc::default(),
         clock: Arc::new(ClusterClock::new(has_updates)),

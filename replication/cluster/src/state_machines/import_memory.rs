@@ -1,10 +1,10 @@
 //! The memory of the snapshots that a server receives: their limit, and whether they distort its count of live bytes.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use batchkv_store::memory_limit::{self, FormerLimit};
+use batchkv_store::memory_limit;
 use batchkv_store::{Engine, Exportable};
 
 use crate::mutex::Mutex;
@@ -19,10 +19,8 @@ const SETTLE_TIME: Duration = Duration::from_millis(400);
 /// Shared by all replicas of a server.
 #[derive(Debug, Default)]
 pub(crate) struct ImportMemory {
-    /// Empty if the server's memory has no limit.
-    pub(crate) configured_bytes: OnceLock<u64>,
-    pub(crate) former_limit: OnceLock<FormerLimit>,
-    keeps_former_limit: AtomicBool,
+    /// The limit that decides when the store is full; `None` if the server's memory has no limit.
+    pub(crate) max_bytes: Option<u64>,
     /// Its lock guards the changes of the two flags.
     activity: Mutex<ImportActivity>,
     is_catching_up: AtomicBool,
@@ -47,38 +45,10 @@ pub(crate) struct RunningImport {
 }
 
 impl ImportMemory {
-    /// The limit that decides when the store is full.
-    pub(crate) fn max_bytes(&self) -> Option<u64> {
-        match self.former_limit.get() {
-            Some(former) if self.keeps_former_limit.load(SeqCst) => Some(former.max_bytes),
-            _ => self.configured_bytes.get().copied(),
-        }
-    }
-
-    /// Switches to the former limit for good, if the records exceed what the configured limit admits.
-    ///
-    /// Call it only for recovered records and for first copies. While a member catches up, one partition may grow before another shrinks.
-    pub(crate) fn keep_former_limit_if_exceeded(&self, engine: &impl Exportable, slots: u32) {
-        self.keep_former_limit_if(|max_bytes| {
-            FormerLimit::is_needed(engine, slots, self.record_bytes(engine), max_bytes)
-        });
-    }
-
-    /// Switches to the former limit for good, if the store is full. Call it while another member announces that limit.
-    pub(crate) fn keep_former_limit_if_full(&self, engine: &impl Engine) {
-        self.keep_former_limit_if(|max_bytes| {
-            let room_bytes = memory_limit::room_bytes(engine, max_bytes);
-            !self.has_duplicates() && memory_limit::is_full(room_bytes, max_bytes)
-        });
-    }
-
-    fn keep_former_limit_if(&self, is_too_low: impl FnOnce(u64) -> bool) {
-        let (Some(former), Some(max_bytes)) = (self.former_limit.get(), self.max_bytes()) else {
-            return;
-        };
-        let is_needed = max_bytes < former.max_bytes && is_too_low(max_bytes);
-        if is_needed && !self.keeps_former_limit.swap(true, SeqCst) {
-            tracing::warn!("{}", former.warning);
+    pub(crate) fn new(max_bytes: Option<u64>) -> Self {
+        Self {
+            max_bytes,
+            ..Self::default()
         }
     }
 
@@ -142,8 +112,7 @@ impl ImportMemory {
         engine: &impl Exportable,
         slots: u32,
     ) -> Result<(), String> {
-        self.keep_former_limit_if_exceeded(engine, slots);
-        let Some(max_bytes) = self.max_bytes().filter(|max| engine.live_bytes() > *max) else {
+        let Some(max_bytes) = self.max_bytes.filter(|max| engine.live_bytes() > *max) else {
             return Ok(());
         };
         let deadline_bytes = match memory_limit::expiring_records(engine, slots) {

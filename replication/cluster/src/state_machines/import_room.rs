@@ -3,7 +3,7 @@
 //! [`SnapshotAdmission`] decides when a snapshot begins. This module measures the resources for it, and ends a snapshot that runs out.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use batchkv_consensus::DiskState;
 #[cfg(feature = "simulation")]
@@ -34,7 +34,7 @@ pub trait ContainerMemory: std::fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub(crate) struct ImportRoom {
     pub(crate) memory: Arc<ImportMemory>,
-    pub(crate) container: OnceLock<Box<dyn ContainerMemory>>,
+    container: Option<Box<dyn ContainerMemory>>,
     /// `None` without a data directory.
     disk: Option<Arc<DiskState>>,
     admission: Mutex<SnapshotAdmission>,
@@ -52,10 +52,14 @@ pub(super) struct ImportAttempt {
 }
 
 impl ImportRoom {
-    pub(crate) fn new(memory: Arc<ImportMemory>, disk: Option<Arc<DiskState>>) -> Self {
+    pub(crate) fn new(
+        memory: Arc<ImportMemory>,
+        container: Option<Box<dyn ContainerMemory>>,
+        disk: Option<Arc<DiskState>>,
+    ) -> Self {
         Self {
             memory,
-            container: OnceLock::new(),
+            container,
             disk,
             admission: Mutex::default(),
             #[cfg(feature = "simulation")]
@@ -176,13 +180,13 @@ impl ImportRoom {
                 taken_bytes: space.snapshots_leave_bytes.max(unusable_bytes),
             }
         });
-        let container = self.container.get().and_then(|container| {
+        let container = self.container.as_ref().and_then(|container| {
             Some(Capacity {
                 size_bytes: container.limit_bytes()?,
                 taken_bytes: container.used_bytes(),
             })
         });
-        let record_limit = self.memory.max_bytes().map(|size_bytes| Capacity {
+        let record_limit = self.memory.max_bytes.map(|size_bytes| Capacity {
             size_bytes,
             taken_bytes: self.memory.record_bytes(engine),
         });

@@ -435,7 +435,7 @@ impl<E: Exportable> SnapshotStream for PartitionSnapshot<E> {
             return None;
         }
         let id = self.id;
-        let max_bytes = self.member.room.get().and_then(|it| it.memory.max_bytes());
+        let max_bytes = self.member.room.get().and_then(|it| it.memory.max_bytes);
         let next = move |replica: &mut Replica<E>| {
             if let Some(max_bytes) = max_bytes {
                 replica.limit_snapshot(id, snapshot_bytes_max(max_bytes));

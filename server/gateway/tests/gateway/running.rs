@@ -82,5 +82,8 @@ pub(crate) fn config() -> Config {
         buffer_bytes_max: BUFFER_BYTES_MAX,
         max_connections: 100,
         idle_timeout: TIMEOUT,
+        eviction: None,
+        redis: Default::default(),
+        description: Vec::new(),
     }
 }

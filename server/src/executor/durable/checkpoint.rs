@@ -110,7 +110,7 @@ impl<E: Exportable> Checkpointer<E> {
             .expect_compaction(files.is_some_and(DiskEngine::is_compacting));
         log.budget.measure(&self.store.disk, log, needed_bytes);
         log.budget.check_found_records(needed_bytes);
-        if let Some(evictor) = self.store.shared.eviction.evictor.get() {
+        if let Some(evictor) = &self.store.shared.eviction.evictor {
             evictor.limit_by_disk(log.budget.space().cache_bytes_max);
         }
         let is_due = log.budget.is_due() || files.is_some_and(DiskEngine::is_due);

@@ -57,7 +57,7 @@ use batchkv_journal::{Directory, Disk, LogRow};
 use batchkv_protocol::record::{Effect, Record, Update};
 use batchkv_protocol::{AnswerSink, Counters, Found, Key, Operation, Refusal, group_options};
 use batchkv_store::memory_limit::{self, Reservation, Reservations};
-use batchkv_store::{Exportable, KeyLister, Usage, WindowOperation, answer_refused};
+use batchkv_store::{Evictor, Exportable, KeyLister, Usage, WindowOperation, answer_refused};
 
 pub use self::assignment::StoredAssignment;
 use self::key_locks::KeyLocks;
@@ -66,7 +66,7 @@ pub use self::service::{DurableError, run_durable};
 use self::window_subset::WindowSubset;
 use crate::executor::clock::now_millis;
 use crate::executor::commit_wait::CommitWait;
-use crate::executor::eviction::{Eviction, EvictorSlot};
+use crate::executor::eviction::Eviction;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::updates::{EffectLog, Updater};
 use crate::executor::versions::Versions;
@@ -122,7 +122,7 @@ impl<E: Exportable, D: Directory> DurableExecutor<E, D> {
     #[inline]
     fn make_room(&self, window: &[WindowOperation<'_>]) {
         let shared = &self.shared;
-        if shared.eviction.evictor.get().is_some() && shared.log.refusal().is_none() {
+        if shared.eviction.evictor.is_some() && shared.log.refusal().is_none() {
             let partitions = self.map.live().partitioning().partitions();
             shared
                 .eviction
@@ -176,8 +176,8 @@ where
             .or(log.budget.is_exhausted().then_some(Refusal::DiskFull))
     }
 
-    fn evictor(&self) -> Option<&EvictorSlot> {
-        Some(&self.shared.eviction.evictor)
+    fn evictor(&self) -> Option<&Evictor> {
+        self.shared.eviction.evictor.as_ref()
     }
 
     fn records(&self) -> Option<&dyn Exportable> {
@@ -398,7 +398,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
             return Ok(None);
         };
         let bytes = put_bytes();
-        let room_bytes = || match self.eviction.evictor.get() {
+        let room_bytes = || match self.eviction.evictor.as_ref() {
             // Other threads may take the room that this one has made, so a cache may use the headroom.
             Some(_) => memory_limit::free_bytes(&*self.engine, max_bytes),
             None => memory_limit::room_bytes(&*self.engine, max_bytes),

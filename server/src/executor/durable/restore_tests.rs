@@ -26,6 +26,9 @@ fn an_evicted_record_does_not_return_beside_its_successor() {
         buffer_bytes_max: 0,
         max_connections: 0,
         idle_timeout: Duration::ZERO,
+        eviction: None,
+        redis: Default::default(),
+        description: Vec::new(),
     };
     let path = tempfile::tempdir().unwrap();
     let disk = Arc::new(Disk::take(path.path()).unwrap());

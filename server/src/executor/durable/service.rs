@@ -13,7 +13,7 @@ use batchkv_journal::{
     RecoveryReport, open,
 };
 use batchkv_protocol::limits::KEY_BYTES_MAX;
-use batchkv_store::memory_limit::{FormerLimit, Reservations};
+use batchkv_store::memory_limit::Reservations;
 use batchkv_store::{Exportable, KeyLister};
 use tokio::sync::oneshot;
 
@@ -24,7 +24,8 @@ use super::key_locks::KeyLocks;
 use super::log::Log;
 use super::restore::LogReplay;
 use super::{DurableExecutor, DurableShared};
-use crate::config::{Config, ExtendedConfig};
+use crate::config::Config;
+use crate::executor::eviction::Eviction;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::versions::Versions;
 use crate::handle::Handle;
@@ -82,7 +83,7 @@ fn taken(cause: &io::Error) -> String {
 /// If the directory cannot be used, or the disk failed; otherwise as [`run`](crate::run). Returns `None` instead of
 /// the counters if `shutdown` was ready before the directory was read.
 pub async fn run_durable(
-    config: impl Into<ExtendedConfig>,
+    config: Config,
     durability: Durability,
     listeners: impl Into<Listeners>,
     started: impl FnOnce(Handle),
@@ -124,13 +125,12 @@ async fn restore_and_serve<E: Exportable>(
     startup: Startup<'_>,
     engine: impl FnOnce(&Path, u32) -> io::Result<E> + Send + 'static,
 ) -> Result<Option<Snapshot>, DurableError> {
-    let (mut config, mut shutdown) = (startup.config, startup.shutdown);
+    let (config, mut shutdown) = (startup.config, startup.shutdown);
     let (read, started_from) = oneshot::channel();
     let reading = {
         let config = config.clone();
-        let former_limit = startup.former_limit;
         // The receiver is gone if the server was stopped meanwhile.
-        move || drop(read.send(start(&config, former_limit, durability, engine)))
+        move || drop(read.send(start(&config, durability, engine)))
     };
     Builder::new().name("restore".to_owned()).spawn(reading)?;
     let started_from = tokio::select! {
@@ -139,7 +139,6 @@ async fn restore_and_serve<E: Exportable>(
     };
     let (shared, committer) = started_from
         .map_err(|_| io::Error::other("the thread that reads the log ended in a panic"))??;
-    config.max_memory_bytes = shared.max_memory_bytes;
     let server_index = config.server_index;
     let executor = {
         let shared = Arc::clone(&shared);
@@ -177,7 +176,6 @@ type StartedStore<E> = (Arc<DurableShared<E, Arc<Disk>>>, Committer<E>);
 /// the number of partitions.
 fn start<E: Exportable>(
     config: &Config,
-    former_limit: Option<FormerLimit>,
     durability: Durability,
     engine: impl FnOnce(&Path, u32) -> io::Result<E>,
 ) -> Result<StartedStore<E>, DurableError> {
@@ -198,14 +196,10 @@ fn start<E: Exportable>(
         })?;
     let engine = engine(&directory.join(ENGINE_FILES), partitions).map_err(refused)?;
     let RestoredStore {
-        mut shared,
+        shared,
         id,
         recovered,
     } = restore(config, &durability, Arc::clone(&disk), engine)?;
-    if let Some(former_limit) = former_limit {
-        let shared = Arc::get_mut(&mut shared).expect("the store is not shared yet");
-        keep_former_limit_if_needed(shared, partitions, &former_limit);
-    }
     check_files(&*shared.engine, recovered.checkpoint).map_err(refused)?;
     assignment::keep(&disk, id, &config.map).map_err(refused)?;
     let notice = durability.notice;
@@ -276,7 +270,7 @@ pub(super) fn restore<E: Exportable, D: Directory>(
         max_memory_bytes: config.max_memory_bytes,
         reservations: Reservations::default(),
         key_locks: KeyLocks::new(),
-        eviction: Default::default(),
+        eviction: Eviction::new(config.evictor()),
         lister: KeyLister::new(Some(u128::from_le_bytes(id))),
         log: Log::new(journal, durability),
     });
@@ -285,19 +279,6 @@ pub(super) fn restore<E: Exportable, D: Directory>(
         id,
         recovered,
     })
-}
-
-fn keep_former_limit_if_needed<E: Exportable, D: Directory>(
-    store: &mut DurableShared<E, D>,
-    partitions: u32,
-    former_limit: &FormerLimit,
-) {
-    let engine = &*store.engine;
-    let is_needed = |max| FormerLimit::is_needed(engine, partitions, engine.live_bytes(), max);
-    if store.max_memory_bytes.is_some_and(is_needed) {
-        tracing::warn!("{}", former_limit.warning);
-        store.max_memory_bytes = Some(former_limit.max_bytes);
-    }
 }
 
 /// Checks that an engine's files contain the records that the log no longer has.

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use batchkv_cluster::node::OwnershipListener;
 use batchkv_protocol::operator::OperatorAnswer;
-use batchkv_protocol::{Control, JoinAnswer, Ownership, ServerAddress};
+use batchkv_protocol::{ClusterStatus, Control, JoinAnswer, Ownership, ServerAddress};
 use batchkv_store::Exportable;
 use tokio::runtime::Handle;
 
@@ -28,6 +28,10 @@ impl<E: Exportable> AdminHandler<E> {
 }
 
 impl<E: Exportable> AdminApi for AdminHandler<E> {
+    fn status(&self) -> Option<ClusterStatus> {
+        Some(self.member.upgrade()?.status())
+    }
+
     fn ask(&self, question: Control, reply: AdminReply) {
         let member = self.member.upgrade();
         self.runtime.spawn(async move {

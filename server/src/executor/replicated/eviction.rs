@@ -8,20 +8,19 @@ use std::sync::{Arc, Weak};
 
 use batchkv_protocol::{Operation, Refusal};
 use batchkv_store::memory_limit::{self, Reservation};
-use batchkv_store::{Exportable, Sweep};
+use batchkv_store::{Evictor, Exportable, Sweep};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::ReplicatedShared;
 use super::expiry::UpkeepError;
-use crate::executor::eviction::EvictorSlot;
 
 /// The reserve has one part in this many of the live bytes, beside that of a single server.
 const RESERVE_PART: u64 = 32;
 
 #[derive(Default)]
 pub(super) struct LeaderEviction {
-    pub(super) evictor: EvictorSlot,
+    pub(super) evictor: Option<Evictor>,
     pub(super) wake: Arc<Notify>,
     /// The largest put that has found no room since the last round.
     waiting_bytes: AtomicU64,
@@ -29,10 +28,19 @@ pub(super) struct LeaderEviction {
     is_exhausted: AtomicBool,
 }
 
+impl LeaderEviction {
+    pub(super) fn new(evictor: Option<Evictor>) -> Self {
+        Self {
+            evictor,
+            ..Self::default()
+        }
+    }
+}
+
 impl<E: Exportable> ReplicatedShared<E> {
     #[inline]
     pub(super) fn count_uses<'a>(&self, operations: impl Iterator<Item = Operation<'a>>) {
-        if let Some(evictor) = self.eviction.evictor.get() {
+        if let Some(evictor) = &self.eviction.evictor {
             operations.for_each(|operation| _ = evictor.count_use(operation.key()));
         }
     }
@@ -44,7 +52,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         operations: impl Fn() -> I,
     ) -> Result<Option<Reservation>, Refusal> {
         let (admitted, eviction) = (self.room.admit(partition, operations()), &self.eviction);
-        let Some(evictor) = eviction.evictor.get() else {
+        let Some(evictor) = &eviction.evictor else {
             return admitted;
         };
         if self.lacks_room(partition, 0) {
@@ -66,7 +74,7 @@ impl<E: Exportable> ReplicatedShared<E> {
     }
 
     fn lacks_room(&self, partition: u32, put_bytes: u64) -> bool {
-        let Some(evictor) = self.eviction.evictor.get() else {
+        let Some(evictor) = &self.eviction.evictor else {
             return false;
         };
         let (Some(wanted), Some(room)) = (
@@ -101,7 +109,7 @@ impl<E: Exportable> ReplicatedShared<E> {
 
     /// A cache that has records to evict announces no more room than its disk has.
     fn limit_by_disk(&self) {
-        let evictor = self.eviction.evictor.get();
+        let evictor = self.eviction.evictor.as_ref();
         let is_reachable =
             |bytes: &u64| evictor.is_some_and(|it| it.can_shrink_to(&*self.engine, *bytes));
         let live_bytes_max = self.disks.cache_bytes_max().filter(is_reachable);
@@ -137,7 +145,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         waiting_bytes: u64,
         last_rooms: &mut BTreeMap<u32, (Option<u64>, u64)>,
     ) -> Result<(), UpkeepError> {
-        while let Some(evictor) = self.eviction.evictor.get()
+        while let Some(evictor) = &self.eviction.evictor
             && let Ok(now) = self.clock.now()
         {
             let mut due = self.due_partitions(partitions, waiting_bytes);
@@ -161,7 +169,7 @@ impl<E: Exportable> ReplicatedShared<E> {
                 shared
                     .eviction
                     .evictor
-                    .get()?
+                    .as_ref()?
                     .list_victims(&*shared.engine, slots, now)
             };
             let victims = replica.on_worker(search).await.ok_or(UpkeepError::NotLed)?;

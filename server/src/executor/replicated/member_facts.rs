@@ -62,6 +62,14 @@ impl<E: Exportable> MemberApi for ReplicatedShared<E> {
         self.service.totals().acknowledging_followers
     }
 
+    fn full_servers(&self) -> Vec<u64> {
+        self.room.full_servers(self.id)
+    }
+
+    fn full_disks(&self) -> Vec<u64> {
+        Vec::from_iter(self.disks.full_servers(self.id))
+    }
+
     fn shortages(&self) -> Vec<String> {
         let servers = self.room.of_servers(self.id).into_iter();
         let full = servers.filter(|(_, it)| memory_limit::is_full(it.room_bytes, it.max_bytes));

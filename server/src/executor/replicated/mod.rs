@@ -44,12 +44,11 @@ use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::{Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{Evictor, Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation};
 use tokio::runtime::Handle;
 
 use crate::executor::admin_api::AdminApi;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
-use crate::executor::eviction::EvictorSlot;
 use crate::executor::member_api::MemberApi;
 use crate::executor::pending::PendingGroup;
 use crate::executor::shared_map::SharedMap;
@@ -135,20 +134,16 @@ pub struct Resumption<E: Exportable> {
 
 impl<E: Exportable> ReplicatedExecutor<E> {
     /// Executes operations on the partitions that `member` holds and leads according to `map`. Reads get their read
-    /// index by `read_by`. Its background tasks run in the current runtime. `max_memory_bytes` is the store's
-    /// bound; puts are refused before they reach it.
+    /// index by `read_by`. Its background tasks run in the current runtime. With an `evictor`, a full store evicts records.
     #[must_use]
     pub fn new(
         member: &Arc<Member<E>>,
         map: Arc<SharedMap>,
         server_index: u32,
         read_by: LeaderCheck,
-        max_memory_bytes: Option<u64>,
+        evictor: Option<Evictor>,
     ) -> Self {
         let partitions = map.live().partitioning().partitions();
-        if let Some(max_bytes) = max_memory_bytes {
-            member.limit_memory(max_bytes);
-        }
         let shared = Arc::new(ReplicatedShared {
             engine: Arc::clone(member.engine()),
             slots: Arc::clone(member.slots()),
@@ -160,7 +155,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             service: Arc::clone(member.service()),
             clock: Arc::clone(member.clock()),
             poller: member.poller(),
-            eviction: LeaderEviction::default(),
+            eviction: LeaderEviction::new(evictor),
             lister: KeyLister::new(Some(member.cluster())),
             disks: Arc::clone(member.disks()),
             runtime: Handle::current(),
@@ -323,8 +318,8 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         self.shared.disks.is_full().then_some(Refusal::DiskFull)
     }
 
-    fn evictor(&self) -> Option<&EvictorSlot> {
-        Some(&self.shared.eviction.evictor)
+    fn evictor(&self) -> Option<&Evictor> {
+        self.shared.eviction.evictor.as_ref()
     }
 
     fn is_durable(&self) -> bool {

@@ -19,10 +19,11 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::container_memory::OwnContainer;
 use super::host_load::HostLoad;
 use super::{Member, ReplicatedExecutor};
-use crate::config::ExtendedConfig;
+use crate::config::Config;
 use crate::executor::shared_map::SharedMap;
-use crate::handle::{Handle, Observer};
+use crate::handle::Handle;
 use crate::net::listeners::Listeners;
+use crate::observer::Observer;
 use crate::service::serve_with;
 use crate::startup::{Server, Service, Startup};
 use crate::stats::Snapshot;
@@ -70,6 +71,9 @@ pub enum MemberError {
     /// The server lost its membership. Its connections were drained.
     #[error("{0}")]
     Lost(String),
+    /// The server lost its membership before it had a replica, so it may join again at once.
+    #[error("the cluster has dropped this server, which was silent before it had a replica")]
+    DroppedWhileJoining,
     /// The threads or the listener could not be set up.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -85,7 +89,7 @@ pub enum MemberError {
 /// If the server does not become a member, or loses its membership. Returns `None` instead of the counters if
 /// `shutdown` was ready before it became a member.
 pub async fn run_member(
-    config: impl Into<ExtendedConfig>,
+    config: Config,
     membership: Membership,
     listeners: impl Into<Listeners>,
     started: impl FnOnce(Handle),
@@ -120,7 +124,6 @@ async fn join_and_serve<E: Exportable>(
 ) -> Result<Option<Snapshot>, MemberError> {
     let Startup {
         mut config,
-        former_limit,
         mut listeners,
         started,
         mut shutdown,
@@ -128,20 +131,17 @@ async fn join_and_serve<E: Exportable>(
     listeners.member_address = membership.address.clone();
     let (read_by, drain_within) = (membership.read_by, membership.drain_within);
     let member = tokio::select! {
-        member = become_member(&membership, &listeners, config.threads, engine) => Arc::new(member?),
+        member = become_member(&membership, &listeners, &config, engine) => Arc::new(member?),
         () = &mut shutdown => return Ok(None),
     };
-    member.limit_snapshots(Box::new(OwnContainer(Container::here())));
-    if let Some(former_limit) = former_limit {
-        member.allow_former_limit(former_limit);
-    }
     check_expected(&membership, &member.status());
     (config.server_index, config.map) = member.first_map()?;
     config.addresses = member.servers();
-    let (index, max_memory_bytes) = (config.server_index, config.max_memory_bytes);
+    let index = config.server_index;
+    let evictor = config.evictor();
     let executor = |map: Arc<SharedMap>| {
         member.set_ownership_listener(map.clone());
-        ReplicatedExecutor::new(&member, map, index, read_by, max_memory_bytes)
+        ReplicatedExecutor::new(&member, map, index, read_by, evictor)
     };
     let (handle_sender, handle) = oneshot::channel();
     // A member that hands its partitions over is not ready any more.
@@ -160,15 +160,19 @@ async fn join_and_serve<E: Exportable>(
             why = member.ended() => ended = Some(why),
         }
     };
-    let accepting = |handle| {
+    let accepting = |handle: Handle| {
         let _listens = handle_sender.send(handle);
     };
     let serving = serve_with(config, executor, listeners, accepting, ends);
     let beside = async {
-        if let Ok(mut handle) = handle.await {
+        if let Ok(handle) = handle.await {
             member.ready().await;
-            attach_observer(&member, &mut handle.observer, stopping);
             let observer = handle.observer().clone();
+            // The observer must not keep the member alive.
+            let observed = Arc::downgrade(&member);
+            observer.set_readiness(move || {
+                stopping.has_changed().is_ok() && observed.upgrade().is_some_and(|it| it.is_ready())
+            });
             started(handle);
             publish_load(&member, &observer).await;
         }
@@ -181,31 +185,9 @@ async fn join_and_serve<E: Exportable>(
     };
     match ended {
         Some(EndReason::Lost(reason)) => Err(MemberError::Lost(reason)),
+        Some(EndReason::DroppedWhileJoining) => Err(MemberError::DroppedWhileJoining),
         Some(EndReason::Drained) | None => Ok(Some(totals)),
     }
-}
-
-/// Lets the observer ask the member, without keeping it alive. `stopping` closes when the server begins to stop.
-fn attach_observer<E: Exportable>(
-    member: &Arc<Member<E>>,
-    observer: &mut Observer,
-    stopping: tokio::sync::watch::Receiver<()>,
-) {
-    let shown = Arc::downgrade(member);
-    observer.cluster = Some(Arc::new(move || Some(shown.upgrade()?.status())));
-    let shown = Arc::downgrade(member);
-    let is_ready = move || shown.upgrade().is_some_and(|member| member.is_ready());
-    let is_ready = move || stopping.has_changed().is_ok() && is_ready();
-    let _set_once = observer
-        .is_ready
-        .get_or_insert_default()
-        .set(Box::new(is_ready));
-    let shown = Arc::downgrade(member);
-    let full_servers = move || shown.upgrade().map_or(Vec::new(), |it| it.full_servers());
-    observer.full_servers = Some(Arc::new(full_servers));
-    let shown = Arc::downgrade(member);
-    let full_disks = move || shown.upgrade().map_or(Vec::new(), |it| it.full_disks());
-    observer.full_disks = Some(Arc::new(full_disks));
 }
 
 /// Becomes a member. The cluster that admitted the server may cease to exist before the server appears in its
@@ -213,7 +195,7 @@ fn attach_observer<E: Exportable>(
 async fn become_member<E: Exportable>(
     membership: &Membership,
     listeners: &Listeners,
-    workers: usize,
+    config: &Config,
     engine: impl Fn(u32) -> E + Clone + Send + 'static,
 ) -> Result<Member<E>, MemberError> {
     let listener = listeners.native();
@@ -228,7 +210,9 @@ async fn become_member<E: Exportable>(
             entry: membership.entry.clone(),
             dead_after: membership.dead_after,
             move_bytes_per_second: membership.move_bytes_per_second,
-            workers,
+            max_memory_bytes: config.max_memory_bytes,
+            container: Some(Box::new(OwnContainer(Container::here()))),
+            workers: config.threads,
             durability: membership.durability.clone(),
             notice: Arc::clone(&membership.notice),
         };

@@ -69,7 +69,7 @@ impl<X: DynExecutor + ?Sized> Session<X> {
     }
 
     fn settings(&self, executor: &X) -> Settings {
-        let evictor = executor.evictor().and_then(|slot| slot.get());
+        let evictor = executor.evictor();
         let configured_bytes = self.identity.as_ref().and_then(|it| it.max_memory_bytes);
         Settings {
             is_durable: executor.is_durable(),

@@ -25,6 +25,9 @@ pub fn config() -> Config {
         buffer_bytes_max: BUFFER_BYTES_MAX,
         max_connections: 100,
         idle_timeout: Duration::from_secs(60),
+        eviction: None,
+        redis: Default::default(),
+        description: Vec::new(),
     }
 }
 

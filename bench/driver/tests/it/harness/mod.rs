@@ -80,6 +80,9 @@ impl Server {
             buffer_bytes_max: 1 << 30,
             max_connections: 100,
             idle_timeout: Duration::from_secs(60),
+            eviction: None,
+            redis: Default::default(),
+            description: vec![("engine".into(), "test".into())],
         };
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::spawn(move || {
@@ -93,7 +96,7 @@ impl Server {
                     config,
                     executor,
                     listener,
-                    |handle| handle.describe(vec![("engine".into(), "test".into())]),
+                    |_| (),
                     stopped,
                 ))
                 .unwrap()
