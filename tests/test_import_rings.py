@@ -1,4 +1,4 @@
-"""The files of a Rust crate do not import each other in rings.
+"""The files of a Rust crate do not import each other in rings, and the folders of the server import only from those below.
 
 A module and its children may know each other. So the test looks for rings twice: without the imports from a child to its
 parents, and without those from a parent to its children. `.venv/bin/python tests/test_import_rings.py` lists all rings.
@@ -99,13 +99,23 @@ def rings(imports: Imports) -> set[frozenset[Module]]:
     return found - {frozenset()}
 
 
-def rings_of_crate(root: Path) -> list[list[str]]:
+def texts_of_crate(root: Path) -> dict[Module, str]:
     texts = {}
     for file in root.parent.rglob("*.rs"):
         parts = file.relative_to(root.parent).with_suffix("").parts
         if not file.stem.endswith("tests"):
             texts[parts[:-1] if file == root or file.stem == "mod" else parts] = file.read_text(encoding="utf-8")
-    return sorted(sorted("/".join(module) for module in ring) for ring in rings(imports_of(texts)))
+    return texts
+
+
+def rings_of_crate(root: Path) -> list[list[str]]:
+    return sorted(sorted("/".join(module) for module in ring) for ring in rings(imports_of(texts_of_crate(root))))
+
+
+def upward_imports(imports: Imports, floors: list[str]) -> list[tuple[str, str]]:
+    """The imports from a higher floor. `floors` has the modules of the crate's root, the highest first."""
+    pairs = ((module, named) for module in imports if module for named in imports[module])
+    return sorted(("/".join(module), "/".join(named)) for module, named in pairs if floors.index(named[0]) < floors.index(module[0]))
 
 
 @pytest.mark.parametrize("root", CRATE_ROOTS, ids=lambda root: str(root.relative_to(CHECKOUT)))
@@ -130,8 +140,19 @@ def test_a_re_export_hides_no_ring() -> None:
     assert rings(imports_of(texts)) == {frozenset({("a",), ("b",)})}
 
 
-def test_the_code_of_redis_protocol_knows_no_sockets() -> None:
-    assert [file for file in (CHECKOUT / "server/src/resp").rglob("*.rs") if "crate::net" in file.read_text(encoding="utf-8")] == []
+def test_no_folder_of_the_server_imports_from_one_above_it() -> None:
+    """ARCHITECTURE.md's table has the order."""
+    table = (CHECKOUT / "ARCHITECTURE.md").read_text(encoding="utf-8").partition("### Inside the server")[2].partition("###")[0]
+    floors = re.findall(r"^\| `server/src/(\w+)(?:/|\.rs)` \|", table, re.MULTILINE)
+    texts = texts_of_crate(CHECKOUT / "server/src/lib.rs")
+    assert sorted(floors) == sorted({module[0] for module in texts if module})
+    library = {module: text for module, text in texts.items() if module[:1] != ("program",)}
+    assert upward_imports(imports_of(library), floors) == []
+
+
+def test_an_import_from_above_is_found_also_through_a_re_export() -> None:
+    texts = {(): "pub use top::Top;", ("top",): "use crate::low::inner::Inner;", ("low",): "", ("low", "inner"): "use crate::Top;"}
+    assert upward_imports(imports_of(texts), ["top", "low"]) == [("low/inner", "top")]
 
 
 if __name__ == "__main__":

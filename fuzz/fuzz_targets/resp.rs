@@ -7,8 +7,8 @@ use batchkv_protocol::PartitionMap;
 use batchkv_server::dispatch::Dispatcher;
 use batchkv_server::executor::ImmediateExecutor;
 use batchkv_server::resp::{Bytes, Session};
-use batchkv_server::session::{Progress, WindowBuffer};
-use batchkv_server::shared_map::SharedMap;
+use batchkv_server::native::session::{Progress, WindowBuffer};
+use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::stats::Stats;
 use batchkv_store::Dashmap;
 

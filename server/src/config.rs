@@ -13,7 +13,7 @@ pub enum EngineKind {
     /// DashMap with ahash: the straightforward sharded map, as a baseline.
     Dashmap,
     /// Tables in files, for more records than fit into memory. Only [with a data
-    /// directory](crate::durable::run_durable).
+    /// directory](crate::run_durable).
     #[cfg(feature = "lsm")]
     Lsm(batchkv_store::LsmMemory),
 }

@@ -11,48 +11,37 @@
 //!  pending                      deferred groups, answered in any order
 //! ```
 //!
-//! Start at [`run`]. The folders:
+//! Start at [`run`]. Each module imports only from those after it:
 //!
-//! - `net`: sockets and threads; the [`listeners`], and the `budget` that bounds the memory of connections.
-//! - `native`: the `session` of the native protocol, without sockets.
+//! - `service`: starts a server of each kind, and chooses its engine.
+//! - [`net`]: listeners, threads and sockets.
+//! - `observer`: reads the state of a running server.
 //! - `resp`: the session of Redis' clients.
 //! - `dispatch`: the way in for all protocols but the native one, whose clients route their operations themselves.
-//! - [`executor`]: executes operations in memory, with a data directory ([`durable`]), or in a cluster ([`replicated`]).
-//! - `program`: the binary `batchkv-server`: flags, output and metrics.
+//! - [`native`]: the session of the native protocol, without sockets.
+//! - [`executor`]: executes operations in memory, with a data directory, or in a cluster.
+//! - [`budget`]: bounds the number and the memory of connections.
+//! - [`stats`], [`config`] and `cpu_time`: counters, settings and a stopwatch.
 //!
-//! [`config`] has a server's settings, and `startup` chooses its engine. [`handle`] and [`stats`] give access to a running one.
-//! `dyn_executor` and `memory_engine` keep the compiler from copying all this for each executor and engine.
+//! The folder `program` has the binary `batchkv-server`: flags, output and metrics.
 
-mod buffers;
+pub mod budget;
 pub mod config;
 mod cpu_time;
 #[cfg(feature = "dispatch")]
 pub mod dispatch;
-mod dyn_executor;
 pub mod executor;
-pub mod handle;
-mod memory_engine;
-mod native;
-mod net;
+pub mod native;
+pub mod net;
 mod observer;
 #[cfg(feature = "resp")]
 pub mod resp;
 mod service;
-mod startup;
 pub mod stats;
 
-pub use executor::durable;
-#[cfg(feature = "cluster")]
-pub use executor::replicated;
-pub use net::listeners;
-
-// Second paths into `executor`, and parts that only tests and measurements use.
-pub use {
-    executor::{admin_api, commit_wait, pending, shared_map},
-    native::session,
-    net::budget,
-};
-
-pub use handle::Handle;
 pub use observer::Observer;
+pub use service::durable::run_durable;
+pub use service::handle::Handle;
+#[cfg(feature = "cluster")]
+pub use service::member::{MemberError, Membership, run_member};
 pub use service::{run, serve, serve_with};

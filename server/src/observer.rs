@@ -7,8 +7,8 @@ use batchkv_protocol::store_state::StoreState;
 use batchkv_protocol::{ClusterStatus, DetailedStatus, Refusal};
 use batchkv_store::{Evictor, memory_limit};
 
+use crate::budget::Budget;
 use crate::executor::Executor;
-use crate::net::budget::Budget;
 use crate::stats::{Snapshot, Stats};
 
 /// Reads a running server's counters.

@@ -11,10 +11,10 @@ use batchkv_protocol::{
     ClientHello, Control, PartitionMap, ReceiveBuffer, RequestWriter, SendBuffer, Status,
 };
 use batchkv_server::budget::Budget;
+use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, ImmediateExecutor};
+use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
 use batchkv_server::resp;
-use batchkv_server::session::{Progress, ServerIdentity, Session, WindowBuffer};
-use batchkv_server::shared_map::SharedMap;
 use batchkv_server::stats::Stats;
 use batchkv_store::Partitioned;
 

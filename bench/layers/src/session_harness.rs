@@ -6,9 +6,9 @@ use std::time::Instant;
 use batchkv_protocol::limits::{BUFFER_BYTES_MAX, FRAME_BYTES};
 use batchkv_protocol::{Hello, ReceiveBuffer, Role, SendBuffer, Status};
 use batchkv_server::budget::Budget;
+use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor as _, ImmediateExecutor};
-use batchkv_server::session::{Progress, ServerIdentity, Session, WindowBuffer};
-use batchkv_server::shared_map::SharedMap;
+use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
 use batchkv_store::Engine;
 use batchkv_workload::{LoadOrder, Spec};
 

@@ -8,8 +8,8 @@ use batchkv_bench::standard_job::map;
 use batchkv_cli::terminal::say;
 use batchkv_protocol::record::{Expiry, Update};
 use batchkv_protocol::{AnswerBuffer, Counters, Operation};
+use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, ImmediateExecutor};
-use batchkv_server::shared_map::SharedMap;
 use batchkv_store::{
     EvictionPolicy, Evictor, Partitioned, WINDOW_OPERATIONS, WindowOperation,
     shared_lock_acquisitions,

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 #[cfg(feature = "cluster")]
 use super::record_count::{count, retry};
 use super::value_budget::{AwaitedValues, BatchPart, ValueBudget};
-use crate::net::connection_limit::member_id;
+use crate::budget::connection_limit::member_id;
 
 /// Most batches of hints in flight.
 const HINTS_MAX: usize = 64;

@@ -9,6 +9,7 @@
 //! A protocol that streams has a [`Pipeline`] for each connection. Others call [`Store::execute`], which uses one.
 //! Neither shows which kind of server this is.
 
+pub(crate) mod batch_executor;
 mod forwarder;
 mod length_estimate;
 mod own_records;
@@ -34,14 +35,14 @@ use self::forwarder::Forwarder;
 pub use self::pipeline::{Drained, Pipeline};
 use self::store_figures::Census;
 use self::value_budget::ValueBudget;
-use crate::dyn_executor::DynExecutor;
-use crate::executor::answer_limit::AnswerLimit;
+use crate::budget::answer_limit::AnswerLimit;
+use crate::budget::shared_turn::SharedTurn;
+use crate::budget::turns::Turn;
+use crate::dispatch::batch_executor::BatchExecutor;
 use crate::executor::batch_answers::BatchAnswers;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::executor::member_api::MemberApi;
 use crate::executor::{SendFuture, clock};
-use crate::net::budget::shared_turn::SharedTurn;
-use crate::net::budget::turns::Turn;
 
 /// The most memory that a batch reserves for its values: those of a whole gRPC response.
 const TURN_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
@@ -128,7 +129,7 @@ pub struct Dispatcher<X: ?Sized> {
     count: Box<dyn Fn(Counters, u64) + Send + Sync>,
 }
 
-impl<X: DynExecutor + ?Sized> Dispatcher<X> {
+impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
     /// This server accepts native clients at `address`, and its connections may take `buffer_bytes_max` together.
     /// A member forwards operations by tasks of the current runtime.
     pub fn new(
@@ -249,7 +250,7 @@ impl<X: DynExecutor + ?Sized> Dispatcher<X> {
     }
 }
 
-impl<X: DynExecutor + ?Sized> Store for Dispatcher<X> {
+impl<X: BatchExecutor + ?Sized> Store for Dispatcher<X> {
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers> {
         Box::pin(async {
             let mut no_limit = AnswerLimit::NONE;

@@ -6,16 +6,16 @@ use batchkv_protocol::{Counters, Operation, Refusal};
 use batchkv_store::{ExportCursor, Exportable, PackedKeys};
 
 use super::{Dispatcher, KeyChoice, is_durable};
-use crate::dyn_executor::DynExecutor;
+use crate::dispatch::batch_executor::BatchExecutor;
 use crate::executor::own_operations;
 
 /// Other connections of the thread wait for one page. `dashmap` reads a whole partition for each page, so pages are not shorter.
 const PAGE_KEYS: usize = 8192;
 
 /// Tells the engine of a mass delete, which ends when this is dropped.
-struct MassDelete<X: DynExecutor + ?Sized>(Arc<X>);
+struct MassDelete<X: BatchExecutor + ?Sized>(Arc<X>);
 
-impl<X: DynExecutor + ?Sized> MassDelete<X> {
+impl<X: BatchExecutor + ?Sized> MassDelete<X> {
     fn begin(executor: &Arc<X>) -> Self {
         if let Some(engine) = executor.records() {
             engine.begin_mass_delete();
@@ -36,7 +36,7 @@ impl<X: DynExecutor + ?Sized> MassDelete<X> {
     }
 }
 
-impl<X: DynExecutor + ?Sized> Drop for MassDelete<X> {
+impl<X: BatchExecutor + ?Sized> Drop for MassDelete<X> {
     fn drop(&mut self) {
         if let Some(engine) = self.0.records() {
             engine.end_mass_delete();
@@ -44,7 +44,7 @@ impl<X: DynExecutor + ?Sized> Drop for MassDelete<X> {
     }
 }
 
-impl<X: DynExecutor + ?Sized> Dispatcher<X> {
+impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
     /// See [`Store::delete_own`](super::Store::delete_own).
     pub(super) async fn delete_from(
         &self,

@@ -12,9 +12,9 @@ use tokio::sync::Notify;
 use super::Dispatcher;
 use super::plan::{self, MissingAnswer, Source};
 use super::value_budget::AwaitedValues;
-use crate::dyn_executor::{DynExecutor, UngroupedWindow, apply_window};
+use crate::budget::answer_limit::AnswerLimit;
+use crate::dispatch::batch_executor::{BatchExecutor, UngroupedWindow, apply_window};
 use crate::executor::Executor;
-use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
 /// A member takes no further window into a batch with this many bytes.
@@ -118,7 +118,7 @@ impl<X: Executor> Pipeline<X> {
     }
 }
 
-impl<X: DynExecutor + ?Sized> Pipeline<X> {
+impl<X: BatchExecutor + ?Sized> Pipeline<X> {
     /// An empty pipeline.
     #[must_use]
     pub fn new(dispatcher: Arc<Dispatcher<X>>) -> Self {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use batchkv_client::{Answers, Batch, ConnectionError};
 use batchkv_protocol::{Answer, Operation, Refusal};
 
-use crate::executor::answer_limit::returns_value;
+use crate::budget::answer_limit::returns_value;
 
 /// Where an operation gets its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

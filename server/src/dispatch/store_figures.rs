@@ -8,7 +8,7 @@ use batchkv_store::{ExportCursor, Exportable, Keyspace, PackedKeys};
 use tokio::time::timeout;
 
 use super::Dispatcher;
-use crate::dyn_executor::DynExecutor;
+use crate::dispatch::batch_executor::BatchExecutor;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
 /// Clients send `INFO` when they connect, so a member waits only this long for its leaders.
@@ -91,7 +91,7 @@ fn count_keys(
     Ok(Some(keyspace))
 }
 
-impl<X: DynExecutor + ?Sized> Dispatcher<X> {
+impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
     /// The records, as far as this server knows them without waiting.
     #[must_use]
     pub fn known_keyspace(&self) -> Option<Keyspace> {

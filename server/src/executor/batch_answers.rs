@@ -5,7 +5,7 @@ use std::error::Error;
 use batchkv_client::Answers;
 use batchkv_protocol::{Answer, AnswerSink, Position};
 
-use crate::executor::answer_limit::AnswerLimit;
+use crate::budget::answer_limit::AnswerLimit;
 
 /// A receiver whose limit bounds all its values together.
 #[derive(Debug)]

@@ -10,7 +10,6 @@
 //! order, and the connection meanwhile goes on with the next groups.
 
 pub mod admin_api;
-pub(crate) mod answer_limit;
 #[cfg(feature = "dispatch")]
 pub(crate) mod batch_answers;
 pub(crate) mod clock;

@@ -22,8 +22,8 @@ use batchkv_protocol::{
 };
 use tokio::sync::Notify;
 
+use crate::budget::Budget;
 use crate::executor::Group;
-use crate::net::budget::Budget;
 
 /// A group that an executor deferred. The executor completes it once, with [`answer`](Self::answer) or
 /// [`resume`](Self::resume). If it is dropped instead, its connection ends, because the group's outcome is unknown.
@@ -66,7 +66,7 @@ pub(crate) enum Completion<R> {
     Resumed(PendingGroupData<R>, R),
     /// The outcome of a group of this request is unknown.
     Abandoned(u64),
-    /// The answer to a request to the [admin API](crate::admin_api).
+    /// The answer to a request to the [admin API](crate::executor::admin_api).
     AdminAnswer(Control),
 }
 

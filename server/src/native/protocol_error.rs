@@ -6,7 +6,7 @@ use batchkv_protocol::limits::{
 };
 use batchkv_protocol::{Control, ErrorFrame, Malformed, SendBuffer};
 
-use crate::net::connection_limit::TooManyConnections;
+use crate::budget::connection_limit::TooManyConnections;
 
 /// Why a session ends. The peer gets the reason in an error frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -8,11 +8,11 @@ use batchkv_protocol::{
     ValueDedup,
 };
 
+use crate::budget::answer_limit::AnswerLimit;
 use crate::executor::Executor;
-use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 
-/// The arguments of one call of [`Session::advance`](crate::session::Session::advance).
+/// The arguments of one call of [`Session::advance`](crate::native::session::Session::advance).
 pub(crate) struct AdvanceContext<'t, X> {
     pub(crate) executor: &'t X,
     pub(crate) scratch: &'t mut WindowBuffer,

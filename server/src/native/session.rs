@@ -8,7 +8,7 @@
 //! in windows, and each answer is written directly into the send buffer. Between two calls the session keeps a
 //! position in a frame, never a lock and never a value. A get is executed when there is room for its answer.
 //!
-//! A group that the executor defers is [pending](crate::pending). When it is completed, its answers are sent in frames
+//! A group that the executor defers is [pending](crate::executor::pending). When it is completed, its answers are sent in frames
 //! of their own, before the next answers.
 
 use std::sync::Arc;
@@ -22,8 +22,10 @@ use batchkv_protocol::{
 };
 use batchkv_security::{PeerAccess, Rights};
 
+use crate::budget::Budget;
+use crate::budget::answer_limit::AnswerLimit;
+use crate::budget::connection_limit::{TooManyConnections, may_use_reserve};
 use crate::executor::admin_api::is_admin_request;
-use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::pending::{Completion, PendingGroupData, PendingGroups};
 pub use crate::executor::request_reader::WindowBuffer;
 use crate::executor::request_reader::WindowCursor;
@@ -33,8 +35,6 @@ pub use crate::native::handshake::ServerIdentity;
 use crate::native::open_requests::{FinishedRequest, OpenRequests};
 use crate::native::protocol_error::{ProtocolError, write_error};
 use crate::native::response_writer::{AdvanceContext, FrameHeader, ResponseWriter, StopReason};
-use crate::net::budget::Budget;
-use crate::net::connection_limit::{TooManyConnections, may_use_reserve};
 
 /// A peer that has sent more than this without a hello is disconnected.
 const FIRST_BYTES_MAX: usize = 3 * REQUEST_FRAME_BYTES;
@@ -80,7 +80,7 @@ pub struct Session<R = ()> {
     pending_groups: PendingGroups<R>,
     /// The pending group that is being answered.
     completed: Option<CompletedGroup<R>>,
-    /// Whether an [admin request](crate::admin_api) is unanswered.
+    /// Whether an [admin request](crate::executor::admin_api) is unanswered.
     asked: bool,
     /// The version of the partition map that the client was last sent.
     map_version: u64,

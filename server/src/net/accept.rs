@@ -19,11 +19,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
+use crate::budget::connection_limit::{ConnectionLimit, OpenConnection};
+use crate::budget::socket_buffer::{prepare_listener, prepare_unscaled_listener};
 use crate::native::protocol_error::write_error;
 use crate::net::admission::AcceptedConnection;
-use crate::net::connection_limit::{ConnectionLimit, OpenConnection};
 use crate::net::listeners::ProtocolKind;
-use crate::net::socket_buffer::{prepare_listener, prepare_unscaled_listener};
 use crate::net::threads::ConnectionThread;
 use crate::stats::{CloseReason, Stats};
 

@@ -3,8 +3,8 @@
 use batchkv_security::{PeerAccess, Rejected, SecureStream};
 use tokio::net::TcpStream;
 
+use crate::budget::connection_limit::{OpenConnection, TooManyConnections};
 use crate::net::connection::ThreadContext;
-use crate::net::connection_limit::{OpenConnection, TooManyConnections};
 use crate::net::listeners::ProtocolKind;
 use crate::stats::CloseReason;
 

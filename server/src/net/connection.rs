@@ -9,7 +9,7 @@
 //!
 //! A timeout applies only to a peer that is late with something already begun. A quiet connection stays open.
 //!
-//! Answers may have to [wait for their log position](crate::commit_wait). Meanwhile the connection reads and executes
+//! Answers may have to [wait for their log position](crate::executor::commit_wait). Meanwhile the connection reads and executes
 //! further requests, up to a bound.
 //!
 //! While groups are pending, the connection reads on until their bounds are reached. Their completions wake it. If the
@@ -39,13 +39,13 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
-use crate::dyn_executor::DynExecutor;
+use crate::budget::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
+use crate::budget::connection_limit::{OpenConnection, TooManyConnections};
+use crate::budget::socket_buffer::SocketBuffer;
+use crate::budget::{ANSWER_BUFFER_BYTES_MAX, Budget, Charge};
 use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
-use crate::net::budget::{ANSWER_BUFFER_BYTES_MAX, Budget, Charge};
-use crate::net::connection_limit::{OpenConnection, TooManyConnections};
-use crate::net::socket_buffer::SocketBuffer;
+use crate::net::dyn_executor::DynExecutor;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
 use protocol::Protocol;
 use read_ahead::ReadAhead;

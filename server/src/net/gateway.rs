@@ -11,15 +11,15 @@ use batchkv_gateway::{
 };
 use batchkv_protocol::{Partitioning, Refusal};
 
+use crate::budget::Budget;
+use crate::budget::shared_turn::{SharedTurn, WaitLocks};
+use crate::budget::socket_buffer::SocketBuffer;
+use crate::budget::turns::SHORT_BYTES_MAX;
 use crate::dispatch::Store;
 use crate::executor::SendFuture;
 use crate::net::admission::{AcceptedConnection, admit};
-use crate::net::budget::Budget;
-use crate::net::budget::shared_turn::{SharedTurn, WaitLocks};
-use crate::net::budget::turns::SHORT_BYTES_MAX;
 use crate::net::connection::ThreadContext;
 use crate::net::listeners::ProtocolKind;
-use crate::net::socket_buffer::SocketBuffer;
 use crate::observer::Observer;
 use crate::stats::CloseReason;
 

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
 use batchkv_security::{AccessControl, ListenerKind};
 
-pub use crate::net::connection_limit::RESERVED_CONNECTIONS;
+pub use crate::budget::connection_limit::RESERVED_CONNECTIONS;
 
 /// A protocol of a server's clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,15 +1,12 @@
-//! Sockets: accepts connections, gives each to a thread, moves its bytes, and bounds the memory of all.
+//! Sockets: accepts connections, gives each to a thread, and moves its bytes.
 
 pub(crate) mod accept;
 pub(crate) mod admission;
-pub mod budget;
 pub(crate) mod connection;
-pub(crate) mod connection_limit;
+pub(crate) mod dyn_executor;
 #[cfg(feature = "gateway")]
 pub(crate) mod gateway;
 pub mod listeners;
-pub(crate) mod peer_addresses;
 #[cfg(feature = "resp")]
 pub(crate) mod redis;
-pub(crate) mod socket_buffer;
 pub(crate) mod threads;

@@ -7,14 +7,14 @@ use batchkv_protocol::Counters;
 use batchkv_security::{PeerAccess, SecureStream};
 use tokio::net::TcpStream;
 
-use crate::buffers::OutputBuffers;
+use crate::budget::answer_limit::AnswerLimit;
+use crate::budget::buffers::OutputBuffers;
 use crate::config::{Config, RedisConfig};
-use crate::dyn_executor::DynExecutor;
-use crate::executor::answer_limit::AnswerLimit;
 use crate::executor::member_api::MemberApi;
 use crate::native::session::{Progress, WindowBuffer};
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::Protocol;
+use crate::net::dyn_executor::DynExecutor;
 use crate::net::listeners::{Listeners, ProtocolKind};
 use crate::resp::{Bytes, PortPair, RedisPorts, ServerState, Session, error_line};
 

@@ -14,11 +14,11 @@ use tokio::runtime;
 use tokio::sync::{mpsc, watch};
 use tokio::task::LocalSet;
 
-use crate::dyn_executor::DynExecutor;
 use crate::native::session::Session;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::connection::protocol::Protocol;
 use crate::net::connection::{self, ThreadContext};
+use crate::net::dyn_executor::DynExecutor;
 use crate::net::listeners::ProtocolKind;
 
 /// The prefix of the names of threads that serve connections.

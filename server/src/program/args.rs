@@ -14,7 +14,7 @@ use crate::{features, help};
 use batchkv_cli::listen_address::address_unless_public;
 use batchkv_cli::value_parsers;
 use batchkv_protocol::limits::{PARTITIONS_MAX, SERVERS_MAX};
-use batchkv_server::durable::SyncPolicy;
+use batchkv_server::executor::durable::SyncPolicy;
 use clap::{Parser, ValueEnum};
 
 /// A key-value store that is driven by batches.

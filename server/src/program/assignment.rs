@@ -2,7 +2,7 @@
 
 use batchkv_protocol::limits::{PARTITIONS_DEFAULT, PARTITIONS_MAX};
 use batchkv_protocol::{Ownership, PartitionMap};
-use batchkv_server::durable::StoredAssignment;
+use batchkv_server::executor::durable::StoredAssignment;
 
 /// The flags that decide the map.
 #[derive(Debug, Clone, Copy)]

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use batchkv_server::durable::SyncPolicy;
+use batchkv_server::executor::durable::SyncPolicy;
 
 use crate::args::Args;
 

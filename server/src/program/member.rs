@@ -11,9 +11,9 @@ use batchkv_cli::listen_address::host_and_port;
 use batchkv_cluster::node::JoinMode;
 use batchkv_consensus::LeaderCheck;
 use batchkv_protocol::limits::PARTITIONS_DEFAULT;
-use batchkv_server::durable::Durability;
-pub(crate) use batchkv_server::replicated::run_member;
-use batchkv_server::replicated::{MemberError, Membership};
+use batchkv_server::executor::durable::Durability;
+pub(crate) use batchkv_server::run_member;
+use batchkv_server::{MemberError, Membership};
 
 use crate::args::Args;
 use crate::cluster_args::{ClusterArgs, Reads};

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use batchkv_server::Handle;
 use batchkv_server::config::Config;
-use batchkv_server::durable::Durability;
-use batchkv_server::listeners::Listeners;
+use batchkv_server::executor::durable::Durability;
+use batchkv_server::net::listeners::Listeners;
 use batchkv_server::stats::Snapshot;
 
 use crate::args::Args;

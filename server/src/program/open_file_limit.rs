@@ -1,6 +1,6 @@
 //! The number of connections that the limit of open files allows.
 
-use batchkv_server::listeners::RESERVED_CONNECTIONS;
+use batchkv_server::net::listeners::RESERVED_CONNECTIONS;
 
 /// Files that the program has open besides connections: its listeners, its output, and the event queues of its
 /// runtimes.

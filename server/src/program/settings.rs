@@ -18,7 +18,7 @@ use batchkv_protocol::PartitionMap;
 use batchkv_protocol::limits::BUFFER_BYTES_MAX;
 use batchkv_security::{PeerSettings, ServerFiles};
 use batchkv_server::config::{Config, EngineKind};
-use batchkv_server::durable::StoredAssignment;
+use batchkv_server::executor::durable::StoredAssignment;
 use batchkv_telemetry::container::Container;
 #[cfg(feature = "lsm")]
 use batchkv_telemetry::memory_bytes;
@@ -209,7 +209,7 @@ fn check_memory(args: &Args, partitions: u32) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use batchkv_server::durable::SyncPolicy;
+    use batchkv_server::executor::durable::SyncPolicy;
     use std::time::Duration;
 
     use super::*;

@@ -1,7 +1,7 @@
 //! The settings that results of a benchmark name, as text.
 
 use batchkv_server::config::EngineKind;
-use batchkv_server::durable::SyncPolicy;
+use batchkv_server::executor::durable::SyncPolicy;
 use batchkv_telemetry::file_system;
 
 use crate::data_settings::DataSettings;

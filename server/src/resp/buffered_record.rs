@@ -19,8 +19,8 @@ use super::operation_maker::Action;
 use super::replies::{Error, Replies};
 use super::reply_tag::Format;
 use super::strings::{self, Plan};
+use crate::budget::answer_limit::SHORT_BYTES_MAX;
 use crate::dispatch::Store;
-use crate::executor::answer_limit::SHORT_BYTES_MAX;
 
 /// The store's clock for one key.
 #[derive(Clone)]

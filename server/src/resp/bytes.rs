@@ -1,6 +1,6 @@
 //! A buffer for received bytes, and for replies.
 
-use crate::buffers::{InputBuffer, OutputBuffer};
+use crate::budget::buffers::{InputBuffer, OutputBuffer};
 
 /// Space for the first read of a connection. Most such reads are small.
 const SPARE_BYTES_MIN: usize = 4 << 10;
@@ -166,7 +166,7 @@ impl OutputBuffer for Bytes {
 #[cfg(test)]
 mod tests {
     use super::{Bytes, SPARE_BYTES_MIN};
-    use crate::buffers::InputBuffer;
+    use crate::budget::buffers::InputBuffer;
 
     #[test]
     fn a_pipeline_comes_in_ever_longer_reads() {

@@ -18,7 +18,7 @@
 //!
 //! Replies and errors are those of Redis 7, byte by byte; `tests/test_redis_clients.py` compares them.
 
-pub(crate) mod answers;
+mod answers;
 mod arguments;
 mod bounded_map;
 mod buffered_record;
@@ -39,6 +39,7 @@ mod memory_usage;
 mod operation_maker;
 mod operations;
 mod parse;
+mod redis_executor;
 mod replies;
 mod reply_tag;
 mod script_sharing;
@@ -55,6 +56,7 @@ pub use bytes::Bytes;
 #[cfg(feature = "fuzzing")]
 pub use glob::{matches as glob_matches, prefix as glob_prefix};
 
+pub(crate) use redis_executor::RedisExecutor;
 pub(crate) use sentinel::{PortPair, RedisPorts};
 pub(crate) use server_state::ServerState;
 pub use session::Session;

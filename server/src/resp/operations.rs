@@ -7,9 +7,9 @@ use batchkv_store::WindowOperation;
 
 use super::answers::{ReplySink, Tally};
 use super::replies::Replies;
+use crate::budget::answer_limit::AnswerLimit;
 use crate::dispatch::{Dispatcher, Drained, Pipeline, Store as _};
-use crate::dyn_executor::DynExecutor;
-use crate::executor::answer_limit::AnswerLimit;
+use crate::resp::redis_executor::RedisExecutor;
 
 /// Operations wait in `pipeline` until they are answered.
 pub(super) struct Operations<X: ?Sized> {
@@ -18,7 +18,7 @@ pub(super) struct Operations<X: ?Sized> {
     pub(super) partitioning: Partitioning,
 }
 
-impl<X: DynExecutor + ?Sized> Operations<X> {
+impl<X: RedisExecutor + ?Sized> Operations<X> {
     pub(super) fn new(dispatcher: &Arc<Dispatcher<X>>) -> Self {
         let store = Arc::clone(dispatcher);
         Self {

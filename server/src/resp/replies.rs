@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use super::bytes::Bytes;
-use crate::executor::answer_limit::AnswerLimit;
+use crate::budget::answer_limit::AnswerLimit;
 
 /// The text of an error reply, beginning with its code.
 pub(super) type Error = Vec<u8>;

@@ -37,10 +37,10 @@ use super::sentinel::{Discovery, Sentinel};
 use super::server_state::ServerState;
 use super::task::Task;
 use super::transaction::{Transaction, Watch};
+use crate::budget::answer_limit::{AnswerLimit, SHORT_BYTES_MAX};
 use crate::dispatch::{Dispatcher, Drained};
-use crate::dyn_executor::DynExecutor;
-use crate::executor::answer_limit::{AnswerLimit, SHORT_BYTES_MAX};
 use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
+use crate::resp::redis_executor::RedisExecutor;
 use crate::stats::Stats;
 
 /// Most bytes of a command from a client that has not logged in, as in Redis.
@@ -130,7 +130,7 @@ struct AdvanceContext<'t, 'o, X: ?Sized> {
     tasks: usize,
 }
 
-impl<X: DynExecutor + ?Sized> Session<X> {
+impl<X: RedisExecutor + ?Sized> Session<X> {
     /// The session of a connection that shares nothing with others but the store. It does not use the statistics.
     #[must_use]
     pub fn new(dispatcher: Arc<Dispatcher<X>>, _: Arc<Stats>) -> Self {

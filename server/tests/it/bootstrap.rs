@@ -10,7 +10,7 @@ use crate::common::running::{config, runtime};
 use crate::common::{Server, TIMEOUT, directory};
 use batchkv_cluster::node::JoinMode;
 use batchkv_consensus::LeaderCheck;
-use batchkv_server::replicated::{Membership, run_member};
+use batchkv_server::{Membership, run_member};
 use tokio::sync::oneshot;
 
 /// A member in this process, or a server that tries to become one.

@@ -12,7 +12,8 @@ use crate::common::{Server, directory, wait_until};
 use batchkv_client::connect::{ConnectOptions, greet};
 use batchkv_client::{Batch, Client, Options, Outcome};
 use batchkv_server::config::{Config, EngineKind};
-use batchkv_server::durable::{Durability, SyncPolicy, run_durable};
+use batchkv_server::executor::durable::{Durability, SyncPolicy};
+use batchkv_server::run_durable;
 use batchkv_workload::random::Random;
 use tokio::sync::oneshot;
 

@@ -10,7 +10,7 @@ use crate::common::{Answered, Peer, TIMEOUT};
 use batchkv_protocol::limits::{BUFFER_BYTES_MAX, FRAME_BYTES, SOCKET_SEND_BYTES, VALUE_BYTES_MAX};
 use batchkv_protocol::{Answer, AnswerFrame, AnswerSink, Control, Counters, PartitionMap};
 use batchkv_server::config::{Config, EngineKind};
-use batchkv_server::listeners::Listeners;
+use batchkv_server::net::listeners::Listeners;
 use batchkv_server::stats::Snapshot;
 use batchkv_store::{Dashmap, Engine, Usage, WindowOperation};
 use tokio::sync::oneshot;

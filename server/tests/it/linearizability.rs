@@ -13,7 +13,7 @@ use batchkv_client::{Batch, Client, Options, Outcome};
 use batchkv_protocol::limits::BUFFER_BYTES_MAX;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, PartitionMap};
 use batchkv_server::config::{Config, EngineKind};
-use batchkv_server::listeners::{Listeners, ProtocolKind};
+use batchkv_server::net::listeners::{Listeners, ProtocolKind};
 use batchkv_store::{Dashmap, Engine, Partitioned, Usage, WindowOperation};
 use batchkv_workload::history::{self, Action, Event, Violation};
 use batchkv_workload::random::Random;

@@ -15,10 +15,10 @@ use batchkv_protocol::{
     Answer, AnswerBuffer, AnswerSink, Control, Counters, Operation, Position, SendBuffer,
 };
 use batchkv_server::config::Config;
+use batchkv_server::executor::pending::PendingGroup;
+use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, Group, GroupDecision, ImmediateExecutor};
-use batchkv_server::pending::PendingGroup;
-use batchkv_server::session::WindowBuffer;
-use batchkv_server::shared_map::SharedMap;
+use batchkv_server::native::session::WindowBuffer;
 use batchkv_store::{Dashmap, Usage, WindowOperation};
 use batchkv_workload::random::Random;
 

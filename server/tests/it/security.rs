@@ -15,7 +15,7 @@ use batchkv_security::{
     AccessControl, BlockingStream, CredentialFiles, Credentials, HANDSHAKE_TIME_MAX, Rights,
     ServerFiles,
 };
-use batchkv_server::listeners::Listeners;
+use batchkv_server::net::listeners::Listeners;
 
 use crate::common::{Peer, Server, directory, wait_until};
 use crate::in_process::with_server;

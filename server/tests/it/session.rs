@@ -15,9 +15,9 @@ use batchkv_protocol::{
     Position, ReceiveBuffer, RequestWriter, SendBuffer, Status,
 };
 use batchkv_server::budget::Budget;
+use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, ImmediateExecutor};
-use batchkv_server::session::{Progress, ServerIdentity, Session, WindowBuffer};
-use batchkv_server::shared_map::SharedMap;
+use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
 use batchkv_store::Dashmap;
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batchkv_server::commit_wait::ReleaseDecision;
 use batchkv_server::dispatch::Dispatcher;
 use batchkv_server::executor::Executor;
+use batchkv_server::executor::commit_wait::ReleaseDecision;
+use batchkv_server::native::session::{Progress, WindowBuffer};
 use batchkv_server::resp::{Bytes, Session};
-use batchkv_server::session::{Progress, WindowBuffer};
 use batchkv_server::stats::Stats;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;

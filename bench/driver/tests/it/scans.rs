@@ -6,8 +6,8 @@ use std::sync::Mutex;
 
 use crate::harness::{SMALL, Scratch, Server, client};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Operation, Refusal, group_options};
+use batchkv_server::executor::pending::PendingGroup;
 use batchkv_server::executor::{Executor, Group, GroupDecision};
-use batchkv_server::pending::PendingGroup;
 use batchkv_store::{Usage, WindowOperation};
 
 /// The fault in the answer to a scan.

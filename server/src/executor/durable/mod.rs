@@ -37,12 +37,12 @@ mod log;
 mod log_record;
 #[cfg(test)]
 mod logged_writes_tests;
+mod open;
 mod plain_writes;
 mod preview;
 mod restore;
 #[cfg(test)]
 mod restore_tests;
-mod service;
 #[cfg(feature = "simulation")]
 mod simulation;
 #[cfg(test)]
@@ -62,7 +62,8 @@ use batchkv_store::{Evictor, Exportable, KeyLister, Usage, WindowOperation, answ
 pub use self::assignment::StoredAssignment;
 use self::key_locks::KeyLocks;
 use self::log::Log;
-pub use self::service::{DurableError, run_durable};
+pub use self::open::DurableError;
+pub(crate) use self::open::open_store;
 use self::window_subset::WindowSubset;
 use crate::executor::clock::now_millis;
 use crate::executor::commit_wait::CommitWait;

@@ -8,7 +8,7 @@ use batchkv_protocol::PartitionMap;
 use batchkv_store::{Dashmap, Engine as _};
 
 use super::assignment::StoreOwner;
-use super::service::restore;
+use super::open::restore;
 use super::tests::{Nothing, OPTIONS, durability};
 use crate::config::{Config, EngineKind};
 

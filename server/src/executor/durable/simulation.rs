@@ -6,7 +6,7 @@ use batchkv_journal::{Durability, JournalFault};
 use batchkv_simulation::disk::Faulty;
 use batchkv_store::Exportable;
 
-use super::service::restore;
+use super::open::restore;
 use super::{DurableError, DurableExecutor};
 use crate::config::Config;
 use crate::executor::shared_map::SharedMap;

@@ -12,8 +12,8 @@ use batchkv_protocol::record::Effect;
 use batchkv_store::Exportable;
 
 use super::{ReplicatedPartition, ReplicatedShared};
+use crate::budget::answer_limit::{SHORT_BYTES_MAX, returns_value};
 use crate::executor::Group;
-use crate::executor::answer_limit::{SHORT_BYTES_MAX, returns_value};
 
 /// Each lookup copies a value. So a group that returns more values than this is expected to return the partition's longest one.
 const LOOKUPS_MAX: usize = 4;

@@ -16,16 +16,13 @@
 mod admin_handler;
 mod any_replica_reads;
 pub(crate) mod connection_order;
-mod container_memory;
 mod eviction;
 mod expiry;
-mod host_load;
 mod long_answers;
 mod mass_deletes;
 mod member_facts;
 mod read_index;
 mod replica_reads;
-mod service;
 mod single_voter_reads;
 mod writes;
 
@@ -58,7 +55,6 @@ use any_replica_reads::AnyReplica;
 use connection_order::{ConnectionOrder, GroupKind};
 use eviction::LeaderEviction;
 use read_index::ReadIndexQueue;
-pub use service::{MemberError, Membership, run_member};
 pub use writes::ProposedGroup;
 
 /// The group options that this executor supports.

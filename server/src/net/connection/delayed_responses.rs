@@ -1,12 +1,12 @@
-//! Answers that [wait for their log position](crate::commit_wait), and the work of their connection meanwhile.
+//! Answers that [wait for their log position](crate::executor::commit_wait), and the work of their connection meanwhile.
 
 use super::protocol::Protocol;
 use super::response_queue::{ServedFrames, keep};
 use super::{Connection, ConnectionEnd};
-use crate::buffers::OutputBuffer;
-use crate::dyn_executor::DynExecutor;
+use crate::budget::buffers::OutputBuffer;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::native::session::Progress;
+use crate::net::dyn_executor::DynExecutor;
 use crate::stats::CloseReason;
 
 impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {

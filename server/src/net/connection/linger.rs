@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use super::Connection;
 use super::protocol::Protocol;
-use crate::buffers::InputBuffer;
-use crate::dyn_executor::DynExecutor;
+use crate::budget::buffers::InputBuffer;
+use crate::net::dyn_executor::DynExecutor;
 
 /// Time and bytes that a peer gets to read the last answers before the connection closes. Its input is discarded.
 const LINGER_TIME: Duration = Duration::from_secs(2);

@@ -10,15 +10,15 @@ use batchkv_protocol::{Counters, ReceiveBuffer, SendBuffer};
 use batchkv_security::{PeerAccess, SecureStream};
 use tokio::net::TcpStream;
 
-use crate::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
-use crate::dyn_executor::DynExecutor;
-use crate::executor::answer_limit::AnswerLimit;
+use crate::budget::answer_limit::AnswerLimit;
+use crate::budget::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
+use crate::budget::connection_limit::TooManyConnections;
+use crate::budget::turns::SHORT_BYTES_MAX;
 use crate::native::open_requests::FinishedRequest;
 use crate::native::protocol_error::write_error;
 use crate::native::session::{Progress, Session, WindowBuffer};
-use crate::net::budget::turns::SHORT_BYTES_MAX;
 use crate::net::connection::ThreadContext;
-use crate::net::connection_limit::TooManyConnections;
+use crate::net::dyn_executor::DynExecutor;
 
 /// One connection's protocol state, without a socket. The defaults suit a protocol that has no handshake and answers
 /// each request before it reads the next one.

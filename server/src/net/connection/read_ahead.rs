@@ -19,8 +19,8 @@ use tokio::time::timeout;
 use super::protocol::Protocol;
 use super::turn_taking::stall_limit;
 use super::{Connection, ConnectionEnd};
-use crate::dyn_executor::DynExecutor;
-use crate::net::budget::Budget;
+use crate::budget::Budget;
+use crate::net::dyn_executor::DynExecutor;
 use crate::stats::CloseReason;
 
 /// Upper bound on the input that a connection reads ahead.

@@ -9,9 +9,9 @@ use super::protocol::Protocol;
 use super::turn_taking::stall_limit;
 use super::wakeups::Wakeup;
 use super::{Connection, ConnectionEnd};
-use crate::buffers::InputBuffer;
-use crate::dyn_executor::DynExecutor;
-use crate::net::connection_limit::RESERVE_HELLO_TIME;
+use crate::budget::buffers::InputBuffer;
+use crate::budget::connection_limit::RESERVE_HELLO_TIME;
+use crate::net::dyn_executor::DynExecutor;
 use crate::stats::CloseReason;
 
 /// Capacity for requests: one full frame and the next.

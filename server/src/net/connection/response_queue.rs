@@ -1,4 +1,4 @@
-//! The queue of a connection's answers that [wait for their log position](crate::commit_wait), with its bound on memory.
+//! The queue of a connection's answers that [wait for their log position](crate::executor::commit_wait), with its bound on memory.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use batchkv_protocol::limits::FRAME_BYTES;
 
-use crate::buffers::{OutputBuffer, SpareBuffers};
+use crate::budget::buffers::{OutputBuffer, SpareBuffers};
+use crate::budget::{ANSWER_BUFFER_BYTES_MAX, Budget};
 use crate::executor::commit_wait::{CommitWait, ReleaseDecision};
-use crate::net::budget::{ANSWER_BUFFER_BYTES_MAX, Budget};
 
 /// Upper bound on the memory of a connection's delayed answers. The connection produces them while the disk syncs.
 /// Their buffers are mostly less than half full.

@@ -1,4 +1,4 @@
-//! A connection's waits for the [turns](crate::net::budget::turns) of its long requests and answers.
+//! A connection's waits for the [turns](crate::budget::turns) of its long requests and answers.
 //!
 //! A request's turn lasts until it is answered, or until the peer sends more. Until then, logs hold copies of the request.
 //! On a member, a write that will return long values takes a request's turn for them.
@@ -11,11 +11,11 @@ use batchkv_protocol::limits::FRAME_BYTES_MAX;
 
 use super::protocol::Protocol;
 use super::{Connection, ConnectionEnd};
-use crate::buffers::{InputBuffer, OutputBuffer};
-use crate::dyn_executor::DynExecutor;
+use crate::budget::buffers::{InputBuffer, OutputBuffer};
+use crate::budget::turns::{MEDIUM_BYTES_MAX, SHORT_BYTES_MAX, Turn};
+use crate::budget::{Budget, KEPT_BYTES_MAX};
 use crate::native::session::Progress;
-use crate::net::budget::turns::{MEDIUM_BYTES_MAX, SHORT_BYTES_MAX, Turn};
-use crate::net::budget::{Budget, KEPT_BYTES_MAX};
+use crate::net::dyn_executor::DynExecutor;
 use crate::stats::CloseReason;
 
 #[derive(Default)]

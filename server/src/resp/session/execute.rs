@@ -7,9 +7,8 @@ use batchkv_protocol::record::{Change, Update};
 use batchkv_security::Rights;
 
 use super::{AdvanceContext, Phase, Session, SessionEnd};
+use crate::budget::answer_limit::SHORT_BYTES_MAX;
 use crate::dispatch::{Drained, Store};
-use crate::dyn_executor::DynExecutor;
-use crate::executor::answer_limit::SHORT_BYTES_MAX;
 use crate::resp::answers::Failure;
 use crate::resp::commands::{self, Command, Job, Words};
 use crate::resp::database::Database;
@@ -18,6 +17,7 @@ use crate::resp::key_queues::ROUND_KEYS;
 use crate::resp::keyspace::{self, Search};
 use crate::resp::memory_usage;
 use crate::resp::operation_maker::Action;
+use crate::resp::redis_executor::RedisExecutor;
 use crate::resp::replies::{Error, Replies};
 use crate::resp::reply_tag::Format;
 use crate::resp::strings::{self, Plan};
@@ -26,7 +26,7 @@ use crate::resp::transaction::{
     Call, QUEUED_BYTES_MAX, SplitTransaction, Transaction, WORD_BYTES, Watch, too_long,
 };
 
-impl<X: DynExecutor + ?Sized> Session<X> {
+impl<X: RedisExecutor + ?Sized> Session<X> {
     /// Checks that the client may now send this command with `count` words.
     #[inline]
     pub(super) fn admit(&self, command: &Command, count: usize) -> Result<(), Error> {

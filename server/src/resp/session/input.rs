@@ -6,13 +6,13 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 
 use super::{AdvanceContext, Phase, Session, SessionEnd, Step};
 use crate::dispatch::Drained;
-use crate::dyn_executor::DynExecutor;
 use crate::resp::answers::{Failure, ReplySink};
 use crate::resp::arguments::{LongCommand, Next};
 use crate::resp::bytes::Bytes;
 use crate::resp::commands::{self, Command, Words};
 use crate::resp::inline;
 use crate::resp::parse::{self, Fault, LINE_BYTES_MAX};
+use crate::resp::redis_executor::RedisExecutor;
 use crate::resp::replies::{Error, Replies};
 use crate::resp::transaction::{self, Call, QUEUED_BYTES_MAX, WORD_BYTES};
 
@@ -59,7 +59,7 @@ impl InputState {
     }
 }
 
-impl<X: DynExecutor + ?Sized> Session<X> {
+impl<X: RedisExecutor + ?Sized> Session<X> {
     /// Uses the next part of `input`.
     pub(super) fn step(
         &mut self,

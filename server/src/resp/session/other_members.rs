@@ -6,12 +6,12 @@ use batchkv_security::Rights;
 
 use super::{AdvanceContext, Session, Step};
 use crate::dispatch::Drained;
-use crate::dyn_executor::DynExecutor;
 use crate::resp::commands::{Job, Words};
 use crate::resp::parse::Fault;
+use crate::resp::redis_executor::RedisExecutor;
 use crate::resp::script_sharing::{self, Question};
 
-impl<X: DynExecutor + ?Sized> Session<X> {
+impl<X: RedisExecutor + ?Sized> Session<X> {
     /// `held` begins with the `count` words of an admitted command. Returns `None` if the command may now be executed.
     /// Otherwise it stays in the input, and is read again.
     pub(super) fn ask_members(

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use batchkv_protocol::availability::Availability;
 
 use super::{Phase, Session, SessionEnd};
-use crate::dyn_executor::DynExecutor;
 use crate::executor::member_api::MemberApi;
 use crate::resp::client_counters::ClientTotals;
 use crate::resp::commands::Job;
 use crate::resp::info::{self, Figures, Settings};
+use crate::resp::redis_executor::RedisExecutor;
 use crate::resp::replies::{Error, Replies, SYNTAX};
 use crate::resp::sentinel::Discovery;
 use crate::resp::{parse, strings};
 
-impl<X: DynExecutor + ?Sized> Session<X> {
+impl<X: RedisExecutor + ?Sized> Session<X> {
     /// Answers `INFO`. It may wait for a new count of the records.
     pub(super) fn info(&mut self, executor: &X, arguments: &[&[u8]]) {
         let (mut sections, now) = self.info_sections(executor, arguments);

@@ -6,18 +6,18 @@ use std::cell::RefCell;
 
 use super::input::InputState;
 use super::{AdvanceContext, Session, Step};
-use crate::dyn_executor::DynExecutor;
 use crate::resp::arguments::LongCommand;
 use crate::resp::bytes::Bytes;
 use crate::resp::commands::{Command, Words};
 use crate::resp::parse;
+use crate::resp::redis_executor::RedisExecutor;
 use crate::resp::window::{Window, WindowMemory};
 
 thread_local! {
     static MEMORY: RefCell<WindowMemory> = RefCell::new(WindowMemory::new());
 }
 
-impl<X: DynExecutor + ?Sized> Session<X> {
+impl<X: RedisExecutor + ?Sized> Session<X> {
     /// Submits a window from the start of `input`. `None` if no operation is there.
     pub(super) fn read_window(
         &mut self,

@@ -10,7 +10,7 @@ use batchkv_protocol::limits::BUFFER_BYTES_MAX;
 use batchkv_server::Handle;
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::executor::Executor;
-use batchkv_server::shared_map::SharedMap;
+use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::stats::Snapshot;
 use tokio::sync::oneshot;
 

@@ -17,8 +17,8 @@ use batchkv_client::protocol::{Answer, AnswerSink, Counters, Operation, Partitio
 use batchkv_fakes::cluster::count;
 use batchkv_fakes::server::held_port;
 use batchkv_server::config::{Config, EngineKind};
+use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, ImmediateExecutor};
-use batchkv_server::shared_map::SharedMap;
 use batchkv_server::stats::Snapshot;
 use batchkv_store::{Engine, Partitioned, Usage, WindowOperation};
 use tokio::net::TcpSocket;

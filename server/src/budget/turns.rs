@@ -15,8 +15,8 @@ use batchkv_protocol::limits::{FRAME_BYTES_MAX, REQUEST_FRAME_BYTES};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-pub(crate) use crate::executor::answer_limit::SHORT_BYTES_MAX;
-use crate::net::budget::{Budget, Charge};
+pub(crate) use crate::budget::answer_limit::SHORT_BYTES_MAX;
+use crate::budget::{Budget, Charge};
 
 pub(crate) const MEDIUM_BYTES_MAX: usize = 256 << 10;
 /// A request takes this many times its length: in its buffer, and in the copies that are logged or forwarded.

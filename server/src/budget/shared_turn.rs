@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-use crate::net::budget::Budget;
-use crate::net::budget::turns::{Turn, TurnKind};
+use crate::budget::Budget;
+use crate::budget::turns::{Turn, TurnKind};
 
 /// A connection's lock for each queue of answers. A request that must wait for memory holds its queue's lock until its response is
 /// sent, even if it later waits in the other queue.

@@ -20,14 +20,18 @@
 //! | buffers | limit | defined in |
 //! |---|---|---|
 //! | connections of all protocols | one shared budget | this file |
-//! | receive buffers of clients' sockets | 16 KiB each, and a pool of 13 MiB | `server/src/net/socket_buffer.rs` |
+//! | receive buffers of clients' sockets | 16 KiB each, and a pool of 13 MiB | `server/src/budget/socket_buffer.rs` |
 //! | commands that Redis connections read ahead | half of that budget | `server/src/net/connection/read_ahead.rs` |
-//! | long requests and answers | half of that budget, and five eighths for medium ones | `server/src/net/budget/turns.rs` |
+//! | long requests and answers | half of that budget, and five eighths for medium ones | `server/src/budget/turns.rs` |
 //! | short ones of an HTTP or gRPC connection | a quarter of that budget; 256 KiB once it is nearly used up | this file |
 //! | values that a member awaits from leaders | 2,048, and fewer long ones | `server/src/dispatch/value_budget.rs` |
 
+pub(crate) mod answer_limit;
+pub(crate) mod buffers;
+pub(crate) mod connection_limit;
 #[cfg(feature = "dispatch")]
 pub(crate) mod shared_turn;
+pub(crate) mod socket_buffer;
 pub(crate) mod turns;
 
 use std::sync::Arc;
@@ -37,9 +41,9 @@ use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
 use tokio::sync::Notify;
 
 #[cfg(feature = "dispatch")]
-pub use crate::net::budget::shared_turn::SharedTurn;
-use crate::net::budget::turns::TurnQueues;
-use crate::net::socket_buffer::SocketBufferPool;
+pub use crate::budget::shared_turn::SharedTurn;
+use crate::budget::socket_buffer::SocketBufferPool;
+use crate::budget::turns::TurnQueues;
 
 /// With more stalled peers than the first number, answers are sent frame by frame; with more than the second, in small
 /// frames. Counting the bytes of all buffers instead would halve the throughput of a thousand healthy connections.

@@ -1,5 +1,16 @@
 //! [`run`] and its variants: they start the server's threads, accept connections, and return the final counters.
 
+#[cfg(feature = "cluster")]
+mod container_memory;
+pub(crate) mod durable;
+pub(crate) mod handle;
+#[cfg(feature = "cluster")]
+mod host_load;
+#[cfg(feature = "cluster")]
+pub(crate) mod member;
+mod memory_engine;
+mod startup;
+
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
@@ -13,23 +24,23 @@ use batchkv_telemetry::kernel_counters::unix_time;
 use batchkv_telemetry::{machine, memory_bytes, threads_cpu};
 use tokio::sync::watch;
 
-use crate::buffers::OutputBuffers;
+use crate::budget::Budget;
+use crate::budget::buffers::OutputBuffers;
+use crate::budget::connection_limit::ConnectionLimit;
 use crate::config::Config;
-use crate::dyn_executor::DynExecutor;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::sweeper::Sweeper;
 use crate::executor::{Executor, ImmediateExecutor};
-use crate::handle::Handle;
 use crate::native::handshake::StatusDetails;
 use crate::native::session::ServerIdentity;
 use crate::net::accept::Acceptor;
-use crate::net::budget::Budget;
 use crate::net::connection::ThreadContext;
-use crate::net::connection_limit::ConnectionLimit;
+use crate::net::dyn_executor::DynExecutor;
 use crate::net::listeners::Listeners;
 use crate::net::threads::{ConnectionThread, THREAD_NAME};
 use crate::observer::Observer;
-use crate::startup::{Server, Service, Startup};
+use crate::service::handle::Handle;
+use crate::service::startup::{Server, Service, Startup};
 use crate::stats::{Snapshot, Stats};
 
 /// Serves connections of `listeners` until `shutdown` is ready. The server then accepts no more connections, and
@@ -193,7 +204,7 @@ fn dispatcher<X: DynExecutor + ?Sized>(
     stats: &Arc<Stats>,
 ) -> io::Result<Arc<crate::dispatch::Dispatcher<X>>> {
     let (address, stats) = (
-        crate::listeners::local_address(native.local_addr()?),
+        crate::net::listeners::local_address(native.local_addr()?),
         stats.clone(),
     );
     let count = move |counters, ruled_out| {

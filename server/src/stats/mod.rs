@@ -1,5 +1,7 @@
 //! The server's counters. Each thread writes only its own; a reader adds them up.
 
+mod peer_addresses;
+
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +11,7 @@ use batchkv_protocol::{Counters, Refusal};
 
 use batchkv_store::Usage;
 
-use crate::net::peer_addresses::PeerAddresses;
+use crate::stats::peer_addresses::PeerAddresses;
 
 /// Counters of all threads, cumulative over the server's life.
 #[derive(Debug)]

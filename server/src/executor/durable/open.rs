@@ -1,10 +1,10 @@
-//! [`run_durable`]: restores the store from a data directory, and runs a server that keeps its records there.
+//! Opens a data directory: restores its records into an engine, and runs the thread that commits its log.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::thread::Builder;
+use std::thread::{Builder, JoinHandle};
 use std::time::Instant;
 
 use batchkv_journal::notice;
@@ -15,7 +15,6 @@ use batchkv_journal::{
 use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_store::memory_limit::Reservations;
 use batchkv_store::{Exportable, KeyLister};
-use tokio::sync::oneshot;
 
 use super::assignment::{self, StoreOwner};
 use super::checkpoint::{Checkpointer, DurableStore};
@@ -28,11 +27,6 @@ use crate::config::Config;
 use crate::executor::eviction::Eviction;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::versions::Versions;
-use crate::handle::Handle;
-use crate::net::listeners::Listeners;
-use crate::service::serve_with;
-use crate::startup::{Server, Service, Startup};
-use crate::stats::Snapshot;
 
 /// The subdirectory of the data directory for an engine's own files.
 const ENGINE_FILES: &str = "lsm";
@@ -77,108 +71,54 @@ fn taken(cause: &io::Error) -> String {
     }
 }
 
-/// Serves like [`run`](crate::run), with the records of the data directory, and stores all writes there.
-///
-/// # Errors
-/// If the directory cannot be used, or the disk failed; otherwise as [`run`](crate::run). Returns `None` instead of
-/// the counters if `shutdown` was ready before the directory was read.
-pub async fn run_durable(
-    config: Config,
-    durability: Durability,
-    listeners: impl Into<Listeners>,
-    started: impl FnOnce(Handle),
-    shutdown: impl Future<Output = ()>,
-) -> Result<Option<Snapshot>, DurableError> {
-    durability
-        .run(Startup::new(config, listeners, started, shutdown))
-        .await
+/// The restored store, and the committer of its log.
+pub(crate) struct OpenedStore<E: Exportable> {
+    shared: Arc<DurableShared<E, Arc<Disk>>>,
+    committer: Committer<E>,
 }
 
-impl Service for Durability {
-    type Totals = Option<Snapshot>;
-    type Error = DurableError;
+/// A store whose log is being committed.
+pub(crate) struct RunningStore<E: Exportable> {
+    shared: Arc<DurableShared<E, Arc<Disk>>>,
+    committing: JoinHandle<Result<(), JournalFault>>,
+}
 
-    fn run(self, startup: Startup<'_>) -> Server<'_, Self> {
-        startup.start(self)
-    }
-
-    async fn serve<E: Exportable>(
-        self,
-        startup: Startup<'_>,
-        engine: impl Fn(u32) -> E + Send + 'static,
-    ) -> Result<Option<Snapshot>, DurableError> {
-        restore_and_serve(self, startup, move |_, partitions| Ok(engine(partitions))).await
-    }
-
-    #[cfg(feature = "lsm")]
-    async fn serve_on_disk<E: Exportable>(
-        self,
-        startup: Startup<'_>,
-        open: impl FnOnce(&Path, u32) -> io::Result<E> + Send + 'static,
-    ) -> Result<Option<Snapshot>, DurableError> {
-        restore_and_serve(self, startup, open).await
+impl<E: Exportable> OpenedStore<E> {
+    /// Starts the committer's thread.
+    pub(crate) fn start(self) -> io::Result<RunningStore<E>> {
+        let Self { shared, committer } = self;
+        let committing = Builder::new()
+            .name("commit".to_owned())
+            .spawn(move || committer.run())?;
+        Ok(RunningStore { shared, committing })
     }
 }
 
-async fn restore_and_serve<E: Exportable>(
-    durability: Durability,
-    startup: Startup<'_>,
-    engine: impl FnOnce(&Path, u32) -> io::Result<E> + Send + 'static,
-) -> Result<Option<Snapshot>, DurableError> {
-    let (config, mut shutdown) = (startup.config, startup.shutdown);
-    let (read, started_from) = oneshot::channel();
-    let reading = {
-        let config = config.clone();
-        // The receiver is gone if the server was stopped meanwhile.
-        move || drop(read.send(start(&config, durability, engine)))
-    };
-    Builder::new().name("restore".to_owned()).spawn(reading)?;
-    let started_from = tokio::select! {
-        started_from = started_from => started_from,
-        () = &mut shutdown => return Ok(None),
-    };
-    let (shared, committer) = started_from
-        .map_err(|_| io::Error::other("the thread that reads the log ended in a panic"))??;
-    let server_index = config.server_index;
-    let executor = {
-        let shared = Arc::clone(&shared);
-        move |map: Arc<SharedMap>| DurableExecutor {
-            shared,
+impl<E: Exportable> RunningStore<E> {
+    pub(crate) fn executor(&self, map: Arc<SharedMap>, server_index: u32) -> DurableExecutor<E> {
+        DurableExecutor {
+            shared: Arc::clone(&self.shared),
             map,
             server_index,
         }
-    };
-    let committing = Builder::new()
-        .name("commit".to_owned())
-        .spawn(move || committer.run())?;
-    let served = serve_with(
-        config,
-        executor,
-        startup.listeners,
-        startup.started,
-        shutdown,
-    )
-    .await;
-    shared.log.close();
-    match committing.join() {
-        Ok(committed) => committed.map_err(DurableError::Disk)?,
-        Err(_) => Err(io::Error::other(
-            "the thread that writes the log ended in a panic",
-        ))?,
     }
-    Ok(Some(served?))
-}
 
-/// The restored store, and the committer of its log.
-type StartedStore<E> = (Arc<DurableShared<E, Arc<Disk>>>, Committer<E>);
+    /// Closes the log, and waits until the committer has written the rest of it.
+    pub(crate) fn close(self) -> Result<(), DurableError> {
+        self.shared.log.close();
+        let panicked = |_| io::Error::other("the thread that writes the log ended in a panic");
+        let committed = self.committing.join().map_err(panicked)?;
+        committed.map_err(DurableError::Disk)
+    }
+}
 
 /// Locks the directory and restores its records into an engine. `engine` gets the path for the engine's own files, and
 /// the number of partitions.
-fn start<E: Exportable>(
+pub(crate) fn open_store<E: Exportable>(
     config: &Config,
     durability: Durability,
     engine: impl FnOnce(&Path, u32) -> io::Result<E>,
-) -> Result<StartedStore<E>, DurableError> {
+) -> Result<OpenedStore<E>, DurableError> {
     let directory = &durability.directory;
     let refused = |cause| DurableError::Directory {
         directory: directory.clone(),
@@ -217,7 +157,7 @@ fn start<E: Exportable>(
     };
     // If the disk is already full, even the first write is refused.
     committer.prepare();
-    Ok((shared, committer))
+    Ok(OpenedStore { shared, committer })
 }
 
 /// A store with all records of its directory.

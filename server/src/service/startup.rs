@@ -15,9 +15,9 @@ use batchkv_store::Exportable;
 use batchkv_store::memory_limit;
 
 use crate::config::{Config, EngineKind};
-use crate::handle::Handle;
-use crate::memory_engine::MemoryEngine;
 use crate::net::listeners::Listeners;
+use crate::service::handle::Handle;
+use crate::service::memory_engine::MemoryEngine;
 
 /// A boxed future.
 pub(crate) type BoxedFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;

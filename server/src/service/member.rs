@@ -18,14 +18,14 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::container_memory::OwnContainer;
 use super::host_load::HostLoad;
-use super::{Member, ReplicatedExecutor};
 use crate::config::Config;
+use crate::executor::replicated::{Member, ReplicatedExecutor};
 use crate::executor::shared_map::SharedMap;
-use crate::handle::Handle;
 use crate::net::listeners::Listeners;
 use crate::observer::Observer;
+use crate::service::handle::Handle;
 use crate::service::serve_with;
-use crate::startup::{Server, Service, Startup};
+use crate::service::startup::{Server, Service, Startup};
 use crate::stats::Snapshot;
 
 /// How often the server reports its load to the other servers.

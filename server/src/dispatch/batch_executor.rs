@@ -1,0 +1,60 @@
+//! An executor as a trait object, so that the dispatcher is not compiled for each executor.
+
+use batchkv_protocol::{AnswerSink, Counters};
+use batchkv_store::WindowOperation;
+
+use crate::executor::Executor;
+use crate::executor::batch_answers::BatchAnswers;
+use crate::executor::confirmed_replicas::ConfirmedReplicas;
+use crate::executor::own_operations::WriteResults;
+
+/// Executes operations for the dispatcher's receivers of answers, without type parameters. Every [`Executor`] implements it.
+pub trait BatchExecutor: Executor {
+    /// [`Executor::apply_ungrouped`] for the server's own writes.
+    fn apply_own(
+        &self,
+        window: &[WindowOperation<'_>],
+        results: &mut WriteResults,
+        counters: &mut Counters,
+    );
+
+    /// Executes a window of a whole batch.
+    fn apply_for_batch(&self, window: UngroupedWindow<'_>, answers: &mut BatchAnswers) -> usize;
+}
+
+impl<X: Executor> BatchExecutor for X {
+    fn apply_own(
+        &self,
+        window: &[WindowOperation<'_>],
+        results: &mut WriteResults,
+        counters: &mut Counters,
+    ) {
+        self.apply_ungrouped(window, results, counters);
+    }
+
+    fn apply_for_batch(&self, window: UngroupedWindow<'_>, answers: &mut BatchAnswers) -> usize {
+        apply_window(self, window, answers)
+    }
+}
+
+/// Operations that belong to no group.
+pub struct UngroupedWindow<'a> {
+    pub(crate) operations: &'a [WindowOperation<'a>],
+    /// Present on a member, which executes only reads this way.
+    pub(crate) replicas: Option<&'a mut ConfirmedReplicas>,
+    pub(crate) counters: &'a mut Counters,
+}
+
+/// Returns the number of executed operations.
+pub(crate) fn apply_window(
+    executor: &impl Executor,
+    window: UngroupedWindow<'_>,
+    answers: &mut impl AnswerSink,
+) -> usize {
+    match window.replicas {
+        Some(replicas) => {
+            executor.read_confirmed(replicas, window.operations, answers, window.counters)
+        }
+        None => executor.apply_ungrouped(window.operations, answers, window.counters),
+    }
+}
