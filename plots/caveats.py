@@ -38,14 +38,6 @@ CLAUSES = {
 }
 # By the `kind` of a finding.
 KINDS = {"fault": INVALID, "doubt": DOUBT, "setting": SETTING, "note": NOTE, "caveat": CAVEAT}
-# Only for scripts that import them.
-BOTH, DOUBTS, NOTES = older_programs.BOTH, older_programs.DOUBTS, older_programs.NOTES
-
-
-def level(rule: str, verdict: str) -> str:
-    """Only for scripts that import it: `kind` by the rule alone, with CAVEAT for a doubt and for a setting."""
-    found = kind({"rule": rule}, verdict)
-    return CAVEAT if found in (DOUBT, SETTING) else found
 
 
 def figure_of(finding: Finding) -> str:

@@ -26,8 +26,6 @@ LOG_RATIO = 8
 LEVEL_CHARACTERS_MAX = int(0.75 * SIZE_INCHES[0] / CHARACTER_INCHES)
 # A name that is slanted, because its words do not fit beside each other, has lines of this length.
 SLANTED_CHARACTERS_MAX = 22
-# Only for scripts that import it.
-LEGEND_CHARACTERS_MAX = 64
 # The id of hollow marks, by which a legend knows that it must explain them.
 HOLLOW = "hollow"
 # The share of the distance between two categories that their marks or bars take.
@@ -97,11 +95,6 @@ def add_category_bars(axes: Axes, points: list[Point], axis: str) -> None:
             if len(lines) == 1 and len(categories) <= LABELLED_BARS_MAX:
                 top = (place, rate.high or rate.median)
                 axes.annotate(ops_text(rate.median), top, (0, 4), textcoords="offset points", ha="center")
-
-
-def is_hollow(point: Point, points: list[Point]) -> bool:
-    """Only for scripts that import it. Charts ask `is_in_doubt`."""
-    return point.qualified and not all(other.qualified for other in points)
 
 
 def is_in_doubt(point: Point, metric: str) -> bool:

@@ -20,8 +20,6 @@ PLACEMENTS = {
     "stored": "placed as the data directories store",
     "given": "placed as the servers' flags say",
 }
-# Only for scripts that import it.
-CPU_FULL = older_programs.CPU_FULL
 CLIENT_LIMIT = "its client"
 BRIDGE_LIMIT = "its bridge"
 EITHER_LIMIT = "its client or the store"
@@ -266,9 +264,9 @@ def emulation(summary: Summary) -> str:
     return f"Testbed {testbed['name']}: only the links are emulated, at {testbed['link_bits_per_sec'] / 1e6:g} Mbit/s."
 
 
-def testbed_notice(summary: Summary | None = None, *others: Summary) -> str:
+def testbed_notice(*summaries: Summary) -> str:
     """Says what the projections of these runs mean, and why some have none; empty without a testbed."""
-    runs = list(filter(scale, (summary or {}, *others)))
+    runs = list(filter(scale, summaries))
     if not runs:
         return ""
     said = [emulation(runs[0])]

@@ -27,8 +27,6 @@ LEVEL_SHARES_MAX = 4
 PERCENTILE_TICKS_MAX = 6
 # The characters that fit into the longest bar of the latency's parts.
 LONGEST_BAR_CHARACTERS = 32
-# Only for scripts that import it: the width of a label, as a factor on the axis of percentiles.
-LABEL_WIDTH = 20
 
 
 @dataclass(frozen=True)

@@ -18,12 +18,6 @@ WORK_AXES = (
 LOAD_AXES_IN_ORDER = ("rate", "in-flight", "tasks", "numClients", "batchSize", "window", "batch-size", "clients", "connections", "client-args")
 LOAD_AXES = set(LOAD_AXES_IN_ORDER)
 
-# Only for scripts that import them. Reports take the bottleneck and the crowding from a run's verdict.
-HOT = 1.1  # a hot server's share over the mean
-CROWDED = 0.1  # the share of a machine's cores that other programs may use
-LINK_FULL = 0.9  # the share of its rate from which a link is full
-LIMITING_RULES = ("clients-limit", "link-full", "steal", "retransmissions", "rate-missed")
-
 
 @dataclass(frozen=True)
 class Scaled:
@@ -292,13 +286,6 @@ def limits(summary: Summary) -> list[str]:
     """The sentence about a run's bottleneck; none in results of older programs."""
     text = deployment.bottleneck(summary)
     return [f"Limited by {text}."] if text else []
-
-
-def is_crowded(summary: Summary) -> bool:
-    """Whether other programs used more than `CROWDED` of a machine. A testbed needs few cores, so there the verdict decides."""
-    if deployment.scale(summary):
-        return any(found["rule"] == "crowded" for found in summary.get("findings", ()))
-    return others_cores(summary) > CROWDED * summary.get("host", {}).get("cores", math.inf)
 
 
 def others_cores(summary: Summary) -> float:

@@ -38,10 +38,6 @@ PICTURES = {
     ),
 }
 
-# Only for scripts that import them: the labels of summary.json's latencies, and of its checks' outcomes.
-LATENCIES = run_tables.LATENCIES
-OUTCOMES = {"spoke": "failed", "not-made": "not run", "fine": "passed", "not-asked": "not run"}
-
 
 class RunError(Exception):
     """The reason that a directory gives no page; the text names the file."""

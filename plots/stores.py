@@ -143,9 +143,3 @@ def charts(data: dict, spans: list[Span], group: str, path: Path) -> list[Image]
         panels = [Panel(f"{percentile} latency (ms)", column(of), ms_text) for percentile, of in latencies.items()]
         made.append(image(f"{path.name}-latency", "latency", panels))
     return made
-
-
-def draw(bars: list[Span], unit: str, path: Path) -> None:
-    """Draws `bars` of stores.json without a page, for scripts."""
-    panel = Panel(unit, [Bar(middle, low, high) for _, middle, low, high in bars])
-    save(chart([name for name, *_ in bars], [panel]), path)

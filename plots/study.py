@@ -80,10 +80,6 @@ class Point:
         """Its values; a count of servers or of clients never stands without the other."""
         return label(self.settings if len(self.chosen) == 1 else self.values) or "the default flags"
 
-    @property
-    def qualified(self) -> bool:
-        return self.runs["QUALIFIED"] > 0
-
     def median(self, metric: str) -> float | None:
         interval = self.metrics.get(metric)
         return interval.median if interval else None

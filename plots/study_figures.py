@@ -31,11 +31,6 @@ LATENCIES = (
 CEILING = "skew's ceiling"
 THEORY = "in theory"
 FRONTIER = "frontier"
-# Only for scripts that import them.
-FRONTIER_LABELS_MAX = 6
-LABEL_CHARACTERS_MAX = 24
-# An alias for scripts that import it from this module.
-LOG_RATIO = curves.LOG_RATIO
 
 
 @dataclass(frozen=True)

@@ -36,11 +36,6 @@ METHOD = (
     "count only in failures and the costs of faults. Each run's percentile comes from its whole histogram."
 )
 
-# Aliases for scripts that import them from this module.
-METRICS = study_tables.METRICS
-OF_FAULTS = study_tables.OF_FAULTS
-printed_table = study_tables.printed_table
-
 
 def make(directory: Path, ceilings: Path | None) -> Page:
     """Draws the study's figures and writes its page."""

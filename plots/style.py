@@ -18,13 +18,6 @@ from matplotlib.artist import Artist
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
-from plots import units
-
-# Aliases for scripts that import them from this module.
-percent = units.percent
-ms_text = units.ms_text
-ops_text = units.ops_text
-
 DPI = 400
 # A column of a two-column paper, so that a chart needs no scaling. A legend adds to the height.
 SIZE_INCHES = (3.3, 2.1)

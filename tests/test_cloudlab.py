@@ -309,8 +309,8 @@ def test_the_bytes_of_a_stacked_device_count_once(cloud: Experiment) -> None:
     [
         (SWEEP, "sweep/runs/1/latest/summary.json"),
         # tcsh's nohup leaves the output on the terminal.
-        (f"nohup ./run-study.sh compare '--theta 0' '--theta 0.5' --rounds 2 -- {TIMES} {SMALL} &", "compare/report.html"),
-        (f"./run-study.sh stores batchkv --rounds 1 --no-trials --hosts-file nodes -- {TIMES} {SMALL} &", "stores/report.html"),
+        (f"nohup ./run-study.sh compare '--theta 0' '--theta 0.5' --repetitions 2 -- {TIMES} {SMALL} &", "compare/report.html"),
+        (f"./run-study.sh stores batchkv --repetitions 1 --no-trials --hosts-file nodes -- {TIMES} {SMALL} &", "stores/report.html"),
         (f"./run-study.sh knee --p99 100s --repetitions 1 -- {TIMES} {SMALL}", "knee/report.html"),
     ],
     ids=["sweep", "compare", "stores", "knee"],

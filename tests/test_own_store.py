@@ -279,7 +279,7 @@ def test_a_list_of_addresses_means_failover_unless_it_is_sharded(tmp_path: Path)
 def test_stores_takes_descriptions_and_shows_why_one_failed(real: Launcher, tmp_path: Path) -> None:
     example(tmp_path)
     described(tmp_path, "echo last words {port}; exit 3")
-    own = ("--studies", tmp_path, "--bin-dir", real.programs, "--rounds", "1", "--no-trials")
+    own = ("--studies", tmp_path, "--bin-dir", real.programs, "--repetitions", "1", "--no-trials")
     command = [CHECKOUT / "run-study.sh", "stores", "redis", "store.toml", "mine.toml", *own, "--", *LOAD, *BY_COUNT]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     assert done.returncode == 1 and "last words" in done.stdout, done.stdout + done.stderr

@@ -145,7 +145,7 @@ def test_the_users_store_is_measured_and_compared(user: User) -> None:
     assert "B has go-map" in user.batchkv("study", "compare", "a/latest", "b/latest")
     assert "report.html" in user.batchkv("report", "studies/compare")
     stores = ("batchkv", "examples/go-store/store.toml")
-    assert "| go-map (build" in user.batchkv("study", "stores", *stores, "--rounds", 1, "--no-trials", "--", *BY_COUNT, *FEW_RECORDS)
+    assert "| go-map (build" in user.batchkv("study", "stores", *stores, "--repetitions", 1, "--no-trials", "--", *BY_COUNT, *FEW_RECORDS)
 
 
 @pytest.mark.skipif(not shutil.which("go"), reason="go is missing: apt-get install golang-go")
@@ -170,7 +170,7 @@ def test_a_study_and_its_report(user: User) -> None:
 
 def test_a_comparison_of_flags_starts_further_launchers(user: User) -> None:
     sides = ("--engine partitioned", "--engine dashmap")
-    user.batchkv("study", "compare", *sides, "--rounds", 2, "--", "--local", *BY_COUNT, *FEW_RECORDS)
+    user.batchkv("study", "compare", *sides, "--repetitions", 2, "--", "--local", *BY_COUNT, *FEW_RECORDS)
     check_report(user.directory / "studies/compare")
 
 

@@ -176,7 +176,7 @@ def test_a_client_has_a_figure_for_each_store(section: ClientSeries, flags: str,
 @needs_redis
 @pytest.mark.full
 def test_the_comparison_names_the_threads_of_each_store(tmp_path: Path) -> None:
-    short = replace(sections.SHORT_KEYS, study="batchkv redis --no-trials --rounds 1", loads=(SMALL,))
+    short = replace(sections.SHORT_KEYS, study="batchkv redis --no-trials --repetitions 1", loads=(SMALL,))
     rows = {row["store"].split()[0]: row for row in table_of(short, tmp_path)}
     assert rows["batchkv"]["threads"] == str(len(os.sched_getaffinity(0)))
     assert int(rows["Redis"]["threads"]) >= 1 and rows["Redis"]["times Redis"] == "1.00"
@@ -186,7 +186,7 @@ def test_the_comparison_names_the_threads_of_each_store(tmp_path: Path) -> None:
 @pytest.mark.full
 @pytest.mark.loaded_cluster
 def test_a_row_has_the_partitions_of_its_label(tmp_path: Path) -> None:
-    short = replace(sections.REPLICATED, study="batchkv-replicated-4 --no-trials --rounds 1", loads=(COUNTED_SMALL,))
+    short = replace(sections.REPLICATED, study="batchkv-replicated-4 --no-trials --repetitions 1", loads=(COUNTED_SMALL,))
     (study,) = short.measure(PROGRAMS, tmp_path)
     assert sections.store_series.title("batchkv-replicated-4", study) == "batchkv, 4 partitions"
     assert study["summary"]["cluster"]["partitions"] == 4

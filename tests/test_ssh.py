@@ -439,7 +439,7 @@ def test_stores_are_compared_on_the_hosts_of_a_file(tmp_path: Path, nodes: Calla
     own = ["--hosts-file", found.hosts_file(), *found.options(), "--bin-dir", str(PROGRAMS), "--studies", str(tmp_path)]
     # Only a run by time measures the members' CPU time.
     short = ["--records", "2000", "--secs", "1", "--warmup-secs", "0", "--batch-size", "16"]
-    command = [str(CHECKOUT / "run-study.sh"), "stores", "redis", "batchkv-replicated", "--rounds", "1", "--no-trials", *own, "--", *short]
+    command = [str(CHECKOUT / "run-study.sh"), "stores", "redis", "batchkv-replicated", "--repetitions", "1", "--no-trials", *own, "--", *short]
     done = subprocess.run(command, capture_output=True, text=True, timeout=2 * RUN_SECS_MAX, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     result = json.loads((tmp_path / "stores/stores.json").read_text())

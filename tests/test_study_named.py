@@ -53,7 +53,7 @@ def require(*stores: str) -> None:
 
 def compare(shell: UserShell) -> None:
     """The sides have different servers, so the study must also make their load equal."""
-    shell.study("compare", "--servers 1", "--servers 2", "--rounds", 2, "--", "--local", *BY_COUNT, *FEW_RECORDS)
+    shell.study("compare", "--servers 1", "--servers 2", "--repetitions", 2, "--", "--local", *BY_COUNT, *FEW_RECORDS)
     page = read_json(shell.studies / "compare/page.json")
     assert any("servers" in notice for notice in page["notices"])
     runs = page["runs"]
@@ -65,7 +65,7 @@ def compare(shell: UserShell) -> None:
 
 def stores(shell: UserShell) -> None:
     require("redis")
-    shell.study("stores", "batchkv", "redis", "--rounds", 2, "--", *BY_COUNT, *FEW_RECORDS)
+    shell.study("stores", "batchkv", "redis", "--repetitions", 2, "--", *BY_COUNT, *FEW_RECORDS)
     for run in ("1-batchkv", "1-redis", "2-batchkv", "2-redis"):
         check_summary(read_json(shell.studies / "stores" / run / "summary.json"))
     check_report(shell.studies / "stores")
@@ -86,7 +86,7 @@ def knee(shell: UserShell) -> None:
 def replication_cost(shell: UserShell) -> None:
     require("redis-replicated", "etcd-replicated")
     shell.run(
-        sys.executable, "-c", SHORT_REPLICATION_COST, "--rounds", 2, "--studies", shell.studies, *FEW_RECORDS, *BY_COUNT
+        sys.executable, "-c", SHORT_REPLICATION_COST, "--repetitions", 2, "--studies", shell.studies, *FEW_RECORDS, *BY_COUNT
     )
     files = shell.studies / "replication-cost"
     first, second = (list(files.glob(f"{number}-*")) for number in (1, 2))
@@ -146,7 +146,7 @@ def has_other_test(name: str) -> bool:
 @pytest.mark.full
 def test_an_interleaved_comparison_has_one_run_of_each_side_in_a_round(shell: UserShell) -> None:
     sides = ("--keys decimal", "--keys user")
-    shell.study("compare", *sides, "--interleaved", "--rounds", 2, "--", "--local", *FEW_RECORDS, "--secs", 2, "--warmup-secs", 0)
+    shell.study("compare", *sides, "--interleaved", "--repetitions", 2, "--", "--local", *FEW_RECORDS, "--secs", 2, "--warmup-secs", 0)
     page = read_json(shell.studies / "compare/page.json")
     assert page["sides"] == ["A: --keys decimal", "B: --keys user"] * 2
     assert ["user" in run["workload"]["line"] for run in page["runs"]] == [False, True] * 2

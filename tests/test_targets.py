@@ -165,10 +165,10 @@ def study(directory: Path, *words: str) -> str:
 @needs("redis")
 def test_equal_programs_are_compared_and_stores_have_a_table(tmp_path: Path) -> None:
     with servers.running("redis", PROGRAMS) as server:
-        said = study(tmp_path, "compare", server.words[1], server.words[1], "--rounds", "2")
+        said = study(tmp_path, "compare", server.words[1], server.words[1], "--repetitions", "2")
         assert "smallest detectable difference" in said.splitlines()[-1]
         assert said.count(" ops/s  QUALIFIED") == 8
-        said = study(tmp_path, "stores", "batchkv", "redis", server.words[1], "--rounds", "1")
+        said = study(tmp_path, "stores", "batchkv", "redis", server.words[1], "--repetitions", "1")
     assert f"| {server.words[1]} | Redis " in said
     assert "MGET and pipelined SET" in said
     assert "| redis | Redis " in said
@@ -180,7 +180,7 @@ def test_the_client_goes_on_when_sentinels_name_another_primary(tmp_path: Path, 
     (tmp_path / "redis-server").write_text(WITH_ONE_CANDIDATE)
     (tmp_path / "redis-server").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    words = ("redis-replicated", "--rounds", "1", "--event", "1s kill leader", "--down-after-ms", "500")
+    words = ("redis-replicated", "--repetitions", "1", "--event", "1s kill leader", "--down-after-ms", "500")
     load = (*SHORT, *BY_COUNT, "--operations", "12000", "--rate", "2000", "--mix", "update=1")
     output_of(CHECKOUT / "run-study.sh", "stores", "--bin-dir", PROGRAMS, "--studies", tmp_path, *words, "--", *load)
     summary = json.loads((tmp_path / "stores/1-redis-replicated/summary.json").read_text())

@@ -7,7 +7,3 @@ ARCHITECTURE.md has the job of each folder.
 
 The launcher uses only the standard library, because it runs before anything is installed.
 """
-
-from bench.launcher import old_paths
-
-old_paths.install()

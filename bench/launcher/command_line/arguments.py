@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.launcher.command_line import properties, usage
+from bench.launcher.command_line import properties
 from bench.launcher.common import config_file
 from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import Settings, flag_value
@@ -21,7 +21,6 @@ from bench.launcher.machines.testbeds import TESTBEDS, Testbed
 from bench.launcher.other_stores import known_stores, store_description
 from bench.launcher.other_stores.store_description import Replication, StoreDescription
 
-USAGE = usage.FULL
 VALUE_FLAGS = (
     "--servers", "--clients", "--replicas", "--server-args", "--client-args", "--hosts-file", "--ssh-option",
     "--bin-dir", "--logs", "--event", "--config", "--kubernetes", "--tools-image", "--placement", "--assignment", "--testbed",

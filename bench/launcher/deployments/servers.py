@@ -55,7 +55,7 @@ class Servers:
                 self.supervisor.end(node, "KILL")
 
 
-def await_ready(supervisor: Supervisor, nodes: Sequence[Node], more_secs: int = 0) -> None:
+def await_ready(supervisor: Supervisor, nodes: Sequence[Node], more_secs: int) -> None:
     """Waits for the line `ready` of each node. Raises a NodeFailed."""
     waiting = dict.fromkeys(nodes)
     limit_secs = READY_SECS + more_secs

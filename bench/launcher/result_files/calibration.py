@@ -28,7 +28,7 @@ WINDOW = ("--secs", "3", "--warmup-secs", "1")
 ENDLESS = ("--operations", "1e15")
 
 
-def add_projection(config: Config, testbed: Testbed, programs: Path, run_dir: Path, obstacle: str = "") -> None:
+def add_projection(config: Config, testbed: Testbed, programs: Path, run_dir: Path, obstacle: str) -> None:
     """Prints the projection of a merged run, and adds it to summary.json. `obstacle` is a known reason against one."""
     run = _read_summary(run_dir)
     if config.events:

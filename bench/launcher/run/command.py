@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable
 
 from bench.launcher.command_line import properties, usage
-from bench.launcher.command_line.arguments import USAGE, Config, parse
+from bench.launcher.command_line.arguments import Config, parse
 from bench.launcher.common import installation, status_line
 from bench.launcher.common.errors import INTERRUPTED, LaunchError, as_launch_error
 from bench.launcher.common.passwords import hidden
@@ -28,7 +28,7 @@ def run(argv: list[str]) -> int:
     """Executes a command line of run-cluster.sh and returns its exit code. Raises a LaunchError."""
     config = parse(argv)
     if config.help:
-        say((usage.SHORT if "-h" in argv else USAGE).rstrip())
+        say((usage.SHORT if "-h" in argv else usage.FULL).rstrip())
         return 0
     if config.list_nodes:
         for host in preparation.find_hosts(config):

@@ -38,8 +38,6 @@ from bench.launcher.run import launch
 from bench.launcher.run.stateful_set import SET, WAIT_SECS, StatefulSet, addresses
 from bench.launcher.supervision.live_view import MEASURING, ClientSteps
 
-# The port of the service, for scripts that import it. A run asks the cluster for its addresses.
-PORT = 8080
 EVENTS = ("stop", "restart", "drain")
 ASK_AGAIN_SECS = 0.5
 # The reasons of containers that will not start.

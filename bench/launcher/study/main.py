@@ -19,20 +19,10 @@ from bench.launcher.study.engine import logout, time_limit, usage
 from bench.launcher.study.engine.study import enter_working_directory, execute
 from bench.launcher.study.grid_studies import arguments
 from bench.launcher.study.grid_studies.arguments import Arguments
-from bench.launcher.study.grid_studies.available_nodes import (  # noqa: F401 (released names of this module)
-    POINTS_NAMED_MAX,
-    RECORD_TESTBED,
-    can_cut_here,
-    find_room,
-    left_out_notice,
-    with_testbed,
-)
 from bench.launcher.study.grid_studies.grid import Grid
 from bench.launcher.study.knee_study.knee import Knee
 from bench.launcher.study.stores_study.stores import Stores
 
-# A released name.
-LAUNCHER = installation.LAUNCHER
 # The studies without a grid. Each reads its own command line.
 OWN_FLAGS = {study.name: study.main for study in (Check, Compare, Stores, Knee, ReplicationCost)} | {"idle": idle.main}
 

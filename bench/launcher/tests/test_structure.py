@@ -1,19 +1,15 @@
-"""The launcher's folders, the direction of its imports, and its released import paths."""
+"""The launcher's folders, and the direction of its imports."""
 
 from __future__ import annotations
 
 import ast
 import graphlib
 import re
-import subprocess
-import sys
 from collections import Counter
-from importlib import import_module
 from pathlib import Path
 
 import pytest
 
-from bench.launcher import old_paths
 from bench.launcher.programs.tools import CHECKOUT
 
 LAUNCHER = CHECKOUT / "bench/launcher"
@@ -31,7 +27,7 @@ def folder_of(path: Path) -> str:
 
 
 def imports_of(path: Path) -> set[Path]:
-    """The launcher's files that a file imports. An old path has no file, and fails."""
+    """The launcher's files that a file imports."""
     found = set()
     for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
         if isinstance(node, ast.ImportFrom) and node.module.startswith("bench.launcher"):
@@ -61,30 +57,3 @@ def test_the_steps_of_a_run_do_not_ask_what_is_deployed(path: Path) -> None:
     asked = re.findall(r"config\.(?:store|target|replication|replicas)\b", path.read_text(encoding="utf-8"))
     # Kubernetes refuses the flag.
     assert asked == ["config.replicas"] * (path.name == "kubernetes.py")
-
-
-@pytest.mark.parametrize("name", old_paths.SUCCESSORS)
-def test_an_old_path_can_be_imported(name: str) -> None:
-    assert [each for each in vars(import_module(name)) if not each.startswith("_")]
-
-
-def test_an_old_path_has_its_functions_and_changes_the_constants_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
-    from bench.launcher import arguments, launch, plan
-    from bench.launcher.study import idle
-
-    config = arguments.parse(["--replicas", "1"])
-    sites = [plan.Site(node, "10.0.0.1", "", plan.SERVER_BINARY) for node in launch.roles(config, [])]
-    assert "--bootstrap" in plan.make_plan(config, sites, [1], 2).servers[0].command
-    monkeypatch.setattr(idle, "IDLE_SECS", 77)
-    assert import_module("bench.launcher.study.cluster_studies.idle").IDLE_SECS == 77
-
-
-def test_an_old_path_runs_as_a_program() -> None:
-    done = subprocess.run(
-        [sys.executable, "-m", "bench.launcher.tools", "absent.txt"],
-        cwd=CHECKOUT,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert "absent.txt" in done.stderr

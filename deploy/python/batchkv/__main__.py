@@ -15,7 +15,7 @@ def main() -> int:
     package = Path(__file__).resolve().parent
     # An editable installation stays in the checkout.
     sources = package / "_lib" if (package / "_lib").is_dir() else package.parents[2]
-    # The sources import each other as `bench` and `plots`, their released names. Only this process gets these names.
+    # The sources import each other as `bench` and `plots`. Only this process gets these names.
     sys.path.insert(0, str(sources))
     # uv and pipx install no bytecode. Python would add it, under sudo as root's files.
     sys.dont_write_bytecode = True

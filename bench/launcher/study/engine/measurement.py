@@ -1,4 +1,4 @@
-"""The summary of a run, for the studies in turns and for scripts. A run without figures is an error."""
+"""The summary of a run, for the studies in turns and for bench/results. A run without figures is an error."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from bench.launcher.common.flag_words import flag_value, label_of
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say
 from bench.launcher.study.analysis.report import complain
-from bench.launcher.study.engine.execution import Execution, ProcessHook
+from bench.launcher.study.engine.execution import Execution
 from bench.launcher.study.engine.outcome import COMPLAINTS, OUTPUT, Outcome
 from plots import caveats
 from plots.summary import Summary
@@ -120,33 +120,27 @@ def without_servers(words: list[str]) -> list[str]:
     return [*words, *counts] if has_nodes else [*words, *counts, "--local"]
 
 
-def run_cluster(launcher: Path, words: list[str], files: Path, on_start: ProcessHook | None = None) -> Summary:
-    """For scripts: one run of a run-cluster.sh, in a process of its own and without a time limit."""
+def run_cluster(launcher: Path, words: list[str], files: Path) -> Summary:
+    """One run of a run-cluster.sh, in a process of its own and without a time limit."""
     programs = flag_value(words, "--bin-dir")
 
     def run(flags: list[str]) -> Outcome:
         execution = Execution(launcher, flags, files, Path(programs) if programs else None)
-        execution.execute(on_start or (lambda _: None))
+        execution.execute(lambda _: None)
         return execution.outcome()
 
     return summary_of(with_consent(words, run), words, files)
 
 
-def run_programs(directory: Path, words: list[str], files: Path) -> Summary:
-    """As `run_cluster`, with this launcher. It runs the programs in `directory`, unless the flags name others."""
-    own = [] if "bin-dir" in label_of(words) else ["--bin-dir", str(directory)]
-    return run_cluster(installation.LAUNCHER, [*words, *own], files)
-
-
-def run_client(directory: Path, words: list[str], files: Path) -> Summary:
-    """As `run_programs`, for a store that runs already."""
-    return run_programs(directory, without_servers(words), files)
+def run_client(programs: Path, words: list[str], files: Path) -> Summary:
+    """One run of the client in the directory `programs`, against a store that runs already."""
+    return run_cluster(installation.LAUNCHER, [*without_servers(words), "--bin-dir", str(programs)], files)
 
 
 def in_turns(
     rounds: int, turns: Mapping[str, Callable[[Path], Summary]], files: Path, remark: Callable[[Summary], str]
 ) -> dict[str, list[Summary]]:
-    """For scripts: runs each of `turns` once per round, with a directory below `files`. Leaves failed runs out."""
+    """Runs each of `turns` once per round, with a directory below `files`. Leaves failed runs out."""
     runs: dict[str, list[Summary]] = {name: [] for name in turns}
     for number in range(1, max(1, rounds) + 1):
         for name, turn in turns.items():

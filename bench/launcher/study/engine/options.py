@@ -38,7 +38,6 @@ NUMBERS: dict[str, tuple[dict[str, Any], float, float, bool]] = {
 }
 PATHS = ("--file", "--launcher", "--studies", "--bin-dir", "--hosts-file")
 SWITCHES = ("--quick", "--retry-failed", "--dry-run", "--no-report", "--help", "-h")
-ALIASES = {"--rounds": "--repetitions", "--programs": "--bin-dir"}
 # An unknown flag that is this similar to one of the study is a typing error, and no flag of a run.
 SIMILARITY_MIN = 0.85
 QUICK_RECORDS = 100_000
@@ -116,14 +115,13 @@ def split(
         elif config_file.opposite(f"--{name.lstrip('-')}") in known:
             values.pop(config_file.opposite(f"--{name.lstrip('-')}"), None)
         else:
-            word = ALIASES.get(name, name) + word.removeprefix(name)
             run_flags += [word, words.popleft()] if _has_value(word, words) else [word]
     while words:
         word = words.popleft()
         flag = "--" + word.lstrip("-").partition("=")[0]
         if word.startswith("-") and flag in after_dashes:
             _take(flag, word, words, known, values)
-        elif word.startswith("--") and ALIASES.get(flag, flag) in STUDY_ONLY and "--launcher" not in values:
+        elif word.startswith("--") and flag in STUDY_ONLY and "--launcher" not in values:
             raise UsageError(f"{flag} is a flag of the study, and none of a run: put it before --")
         else:
             run_flags.append(word)
@@ -133,13 +131,12 @@ def split(
 def _own_flag(name: str, known: Flags) -> str | None:
     """The study's flag with this name, which may have one dash or be shortened. None for a flag of a run."""
     flag = name if name == "-h" else f"--{name.lstrip('-')}"
-    spellings = {each: each for each in known} | {alias: each for alias, each in ALIASES.items() if each in known}
-    if flag in spellings:
-        return spellings[flag]
-    completions = {each for spelling, each in spellings.items() if len(name) > 4 and spelling.startswith(name)}
+    if flag in known:
+        return flag
+    completions = {each for each in known if len(name) > 4 and each.startswith(name)}
     if len(completions) == 1:
         return completions.pop()
-    for nearest in difflib.get_close_matches(flag, spellings, n=1, cutoff=SIMILARITY_MIN):
+    for nearest in difflib.get_close_matches(flag, known, n=1, cutoff=SIMILARITY_MIN):
         if config_file.opposite(flag) not in known:
             raise UsageError(f"{name!r} is no flag of a study: the nearest is {nearest}")
     return None

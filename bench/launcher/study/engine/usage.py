@@ -130,13 +130,13 @@ Exit codes:
 
 OF_SERIES = f"""\
 Flags of all studies; a flag of a run may stand on either side of --:
-  --repetitions COUNT    see above; --rounds is the same
+  --repetitions COUNT    see above
   --secs SECONDS         seconds that each run measures [default: 10, --quick 2]
   --warmup-secs SECONDS  seconds before the measured ones [default: 2, --quick 1]
   --quick                short runs with few records
   --server-args ARGS     flags for every batchkv-server, in one quoted string; not for stores
   --client-args ARGS     flags for every batchkv-client, in one quoted string
-  --bin-dir DIR          runs the programs in DIR and builds nothing; --programs is the same
+  --bin-dir DIR          runs the programs in DIR and builds nothing
   --pause SECONDS        seconds between two runs [default: 0]
   --run-limit SECONDS    seconds after which a run is stopped as FAILED [default: when it has
                          printed nothing for 120 plus three times its measured seconds]

@@ -138,11 +138,6 @@ class StudyDir:
         write_whole(self.path / "results.csv", table(self.rows))
 
 
-def default_placement(path: Path) -> str:
-    """The default placement of the study in this directory; that of a new study if it has no run."""
-    return kept_choices(path).get("default_placement", Definition.default_placement)
-
-
 def kept_choices(path: Path) -> dict[str, Any]:
     """The values of a definition that no flag gives, from the study in this directory; none if it has no run."""
     results = path / "results.jsonl"

@@ -16,7 +16,7 @@ from bench.launcher.command_line.arguments import Config
 from bench.launcher.deployments import kinds
 from bench.launcher.machines import preflight, temp_directory
 from bench.launcher.machines.nodes import Node
-from bench.launcher.other_stores.known_stores import DOWN_AFTER_MILLIS, STORES, Store
+from bench.launcher.other_stores.known_stores import STORES, Store
 from bench.launcher.result_files.run_record import Record
 from bench.launcher.run import launch, preparation
 from bench.launcher.study.stores_study.store_catalog import Form
@@ -66,9 +66,9 @@ def running(name: str, programs: Path) -> Iterator[Server]:
 
 
 @contextmanager
-def started(store: Store, form: Form, machines: Machines, logs: Path, down_after_millis: int = DOWN_AFTER_MILLIS) -> Iterator[Server]:
+def started(store: Store, form: Form, machines: Machines, logs: Path) -> Iterator[Server]:
     """Starts a store with its logs in a directory, and ends it after the block."""
-    config = replace(_config(store, form), bin_dir=machines.programs, down_after_millis=down_after_millis)
+    config = replace(_config(store, form), bin_dir=machines.programs)
     deployment = kinds.choose(config)
     programs = preparation.find_programs(deployment, minimal=False)
     shells = [*machines.members[: store.members], machines.client]

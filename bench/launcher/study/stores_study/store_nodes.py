@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -42,8 +41,3 @@ def checked(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_option
     for check in preflight.check_all(shells, Programs(programs))[:members]:
         store_files.check_private(check.shell.node, check.address)
     return Machines(programs, shells[:-1], shells[-1], tuple(ssh_options))
-
-
-def prepared(programs: Path, members: int, hosts: Sequence[Host] = (), ssh_options: Sequence[str] = ()) -> AbstractContextManager[Machines]:
-    """`checked` under its released name."""
-    return nullcontext(checked(programs, members, hosts, ssh_options))

@@ -39,7 +39,7 @@ def test_full_links_and_spare_cpus_give_a_projection(
 ) -> None:
     (tmp_path / "summary.json").write_text(json.dumps(RUN))
     monkeypatch.setattr(calibration, "calibrate", lambda *_: calibrated(250))
-    calibration.add_projection(rehearsal(), M510, tmp_path, tmp_path)
+    calibration.add_projection(rehearsal(), M510, tmp_path, tmp_path, "")
     assert capsys.readouterr().out == "projection  38 M ops/s on m510, if its CPUs keep up: the measured rate x 200\n"
     assert METRICS["scaled_throughput"].of(json.loads((tmp_path / "summary.json").read_text())) == 38e6
 

@@ -66,7 +66,7 @@ def test_a_dry_run_has_the_common_flags_and_those_of_a_run_and_writes_nothing(na
     [
         ("--audit tasks=1", "tasks=1", "--audit"),
         ("--no-verify --local tasks=1", "tasks=1", "--no-verify --local"),
-        ("--programs bin tasks=1 --programs=bin", "tasks=1", "--bin-dir bin --bin-dir=bin"),
+        ("--bin-dir bin tasks=1 --bin-dir=bin", "tasks=1", "--bin-dir bin --bin-dir=bin"),
         ("--launcher mine a -- --quick", "a", "--quick"),
         ("--mix read=1 tasks=1", "tasks=1", "--mix read=1"),
         ("-p recordcount=5 -Pfile redis", "redis", "-p recordcount=5 -Pfile"),
@@ -93,7 +93,7 @@ def test_compare_takes_a_flag_with_blanks_for_a_side_only_if_it_lacks_one(
     assert Compare.split(words)[1:] == (sides, run_flags)
 
 
-@pytest.mark.parametrize("flag", ["--repetitions=2", "--rounds", "--name", "--dry-run"])
+@pytest.mark.parametrize("flag", ["--repetitions=2", "--repetitions", "--name", "--dry-run"])
 def test_a_flag_of_the_study_after_the_dashes_is_refused_with_its_place(flag: str) -> None:
     with pytest.raises(UsageError, match="put it before --"):
         options.split(["--", "--secs", "1", flag], options.COMMON)
@@ -146,7 +146,7 @@ def test_a_changed_or_running_study_is_not_resumed(
 
 
 def test_a_resumed_study_repeats_the_run_that_ended_it(runs: MockRuns) -> None:
-    words = [*SERIES["compare"][0], "--rounds", "2", "--name", "mine"]
+    words = [*SERIES["compare"][0], "--repetitions", "2", "--name", "mine"]
     runs.on_run = lambda summary: len(runs.summaries) == 3 and summary.update(verdict="INVALID", reasons=["told to"])
     assert runs.study("compare", *words) == 1
     assert runs.study("compare", *words) == 0 and len(runs.summaries) == 10 + 1
@@ -173,7 +173,7 @@ def test_a_limit_for_silence_spares_an_action_that_makes_progress() -> None:
 @pytest.mark.parametrize(("theta", "new_runs"), [(0.5, 10 - 1), (0.9, 10)])
 def test_an_edited_input_file_begins_a_study_anew(theta: float, new_runs: int, runs: MockRuns, tmp_path: Path) -> None:
     config = tmp_path / "run.toml"
-    words = [*SERIES["compare"][0], "--rounds", "2", "--name", "mine", "--config", str(config)]
+    words = [*SERIES["compare"][0], "--repetitions", "2", "--name", "mine", "--config", str(config)]
     config.write_text("theta = 0.5")
     interrupt_after(runs, 1)
     assert runs.study("compare", *words) == 130
@@ -204,7 +204,7 @@ def test_a_name_does_not_pass_between_a_grid_and_a_series(runs: MockRuns) -> Non
 def test_an_unbuilt_store_does_not_keep_the_others_from_running(runs: MockRuns, tmp_path: Path) -> None:
     (tmp_path / "mine.toml").write_text('protocol = "redis"\ncommand = "./absent {port}"\nfiles = ["absent"]')
     runs.on_run = lambda summary: len(runs.summaries) != 1 and summary.update(verdict="INVALID", reasons=["no server"])
-    assert runs.study("stores", "batchkv", str(tmp_path / "mine.toml"), "--no-trials", "--rounds", "1") == 1
+    assert runs.study("stores", "batchkv", str(tmp_path / "mine.toml"), "--no-trials", "--repetitions", "1") == 1
     # The first run of each store, after the one that tries the load of the unbuilt store.
     assert len(runs.summaries) == 3
 

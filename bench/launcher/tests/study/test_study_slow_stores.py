@@ -129,7 +129,7 @@ def test_only_the_hints_of_a_run_reach_the_terminal_at_once(
 def test_stores_gives_all_the_load_of_a_slow_store(is_slow: bool, in_flight: int, runs: MockRuns, mine: str) -> None:
     runs.is_slow = lambda given: is_slow and given.get("store") == mine
     runs.on_run = lambda summary: summary.update(store={"first_server": "sleep 1", "sha256": "0"})
-    assert runs.study("stores", "batchkv", mine, "--rounds", "1", "--no-trials") == 0
+    assert runs.study("stores", "batchkv", mine, "--repetitions", "1", "--no-trials") == 0
     measured = [summary["flags"] for summary in runs.summaries[1:]]
     assert [int(flags["tasks"]) * int(flags["batch-size"]) for flags in measured] == [in_flight] * 2
 
@@ -150,18 +150,18 @@ def test_the_short_run_that_finds_the_load_has_no_event(runs: MockRuns, mine: st
 def test_compare_keeps_the_connections_and_the_bound_in_bytes(a: str, b: str, load: tuple, runs: MockRuns) -> None:
     runs.is_slow = lambda given: "connections" in given
     runs.on_run = lambda summary: summary["flags"].get("workload") and summary.update(workload={"mix": "rmw=1"})
-    assert runs.study("compare", a, b, "--rounds", "2") == 0
+    assert runs.study("compare", a, b, "--repetitions", "2") == 0
     assert {(summary["flags"]["tasks"], summary["flags"]["batch-size"]) for summary in runs.summaries[-8:]} == {load}
 
 
 def test_a_slow_side_keeps_the_batches_of_its_probe_beside_a_given_load(runs: MockRuns) -> None:
     runs.is_slow = lambda _: not runs.summaries
-    assert runs.study("compare", "--connections 2", "--tasks 64 --batch-size 1", "--rounds", "2") == 0
+    assert runs.study("compare", "--connections 2", "--tasks 64 --batch-size 1", "--repetitions", "2") == 0
     assert {summary["flags"]["batch-size"] for summary in runs.summaries} == {"4", "1"}
 
 
 def test_compare_gives_no_flag_for_slow_stores_to_sides_with_long_values(runs: MockRuns) -> None:
-    assert runs.study("compare", "--clients 1", "--clients 2", "--rounds", "2", "--", "--value-bytes", "1000000") == 0
+    assert runs.study("compare", "--clients 1", "--clients 2", "--repetitions", "2", "--", "--value-bytes", "1000000") == 0
     assert "--default-batch-size" not in (runs.studies / "compare/study.log").read_text()
 
 

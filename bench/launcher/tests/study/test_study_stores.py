@@ -124,7 +124,7 @@ def test_a_wrong_answer_in_a_trial_marks_its_store(rule: str, verdict: str, runs
             summary |= {"verdict": "INVALID", "reasons": ["the reason"], "findings": [{"rule": rule}]}
 
     runs.on_run = fail_with_connections
-    assert runs.study("stores", "batchkv", "--rounds", "1") == int(verdict == "INVALID")
+    assert runs.study("stores", "batchkv", "--repetitions", "1") == int(verdict == "INVALID")
     found = json.loads((runs.studies / "stores/stores.json").read_text())
     assert found["table"][0]["verdict"] == verdict and found["notices"][-1].endswith("the reason")
 

@@ -157,7 +157,7 @@ def test_two_noisy_rounds_ask_for_more_instead_of_an_absurd_figure() -> None:
 
 @pytest.mark.parametrize(("b", "tasks"), [("--threads 4", {"16"}), ("--tasks 2", {"8", "2"}), ("--partitions 4", {"8"})])
 def test_compare_equalises_default_loads_and_has_a_chart(b: str, tasks: set, runs: MockRuns) -> None:
-    assert runs.study("compare", "--threads 2", b, "--rounds", "2") == 0
+    assert runs.study("compare", "--threads 2", b, "--repetitions", "2") == 0
     assert {summary["flags"]["tasks"] for summary in runs.summaries[-8:]} == tasks
     assert turns.make(runs.studies / "compare").images
     assert f"B: {b}".replace("--", "- -") in (runs.studies / "compare/compare.svg").read_text()
@@ -166,7 +166,7 @@ def test_compare_equalises_default_loads_and_has_a_chart(b: str, tasks: set, run
 @pytest.mark.parametrize("slow_from_run", [0, 4])
 def test_compare_gives_both_sides_one_load_if_a_store_is_slow(slow_from_run: int, runs: MockRuns) -> None:
     runs.is_slow = lambda given: given["threads"] == "1" and len(runs.summaries) >= slow_from_run
-    assert runs.study("compare", "--threads 2", "--threads 1", "--rounds", "2") == 0
+    assert runs.study("compare", "--threads 2", "--threads 1", "--repetitions", "2") == 0
     counted = json.loads((runs.studies / "compare/page.json").read_text())["runs"]
     assert {run["flags"]["batch-size"] for run in counted} == {"2048" if slow_from_run else "4"}
 
