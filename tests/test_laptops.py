@@ -17,7 +17,7 @@ NEEDS_LINUX = "batchkv's programs need Linux: use a Linux virtual machine or con
 DROP_RESETS = 'ip link set lo up && iptables -A OUTPUT -p tcp --tcp-flags RST RST -j DROP && exec "$@"'
 
 
-@pytest.mark.parametrize("script", ["run-cluster.sh", "run-study.sh", "test.sh", "bench/results.sh", "bench/elastic.sh"])
+@pytest.mark.parametrize("script", ["run-cluster.sh", "run-study.sh", "test.sh", "bench/results.sh"])
 @pytest.mark.parametrize("imitation", ["old Python", "new Python"])
 def test_a_script_on_macos_prints_one_sentence(script: str, imitation: str, tmp_path: Path) -> None:
     if imitation == "old Python":

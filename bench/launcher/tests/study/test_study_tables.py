@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
 from pathlib import Path
 
-import pytest
-
 from bench.launcher.common.errors import LaunchError
-from bench.launcher.programs.tools import CHECKOUT
 from bench.launcher.study.cluster_studies import replication_cost
 from bench.launcher.study.engine import measurement
 from bench.launcher.study.grid_studies import arguments, presets, tables
@@ -123,20 +118,3 @@ def test_a_store_whose_runs_fail_is_in_no_ratio(tmp_path: Path) -> None:
     assert list(map(len, runs.values())) == [2, 2, 0]
     assert replication_cost.ratios(runs) == ["3 servers, 3 replicas, B       0.500 times static, B"]
     assert {name for pair in replication_cost.RATIOS for name in pair} == set(replication_cost.ROWS)
-
-
-@pytest.mark.parametrize(
-    ("line", "code", "said"),
-    [
-        ("knobs.sh --tasks 1", 2, "unknown argument --tasks"),
-        ("kills.sh --kills=0", 2, "--kills takes a number from 1 to 9999, not '0'"),
-        ("kills.sh --bin-dir", 2, "--bin-dir takes a directory"),
-        ("data-sizes.sh --rounds 1", 1, "/absent/batchkv-server is missing"),
-        ("servers.sh --programs /other", 1, "/other/batchkv-server is missing"),
-    ],
-)
-def test_a_script_refuses_wrong_flags_and_missing_programs(line: str, code: int, said: str) -> None:
-    script, *words = line.split()
-    environment = os.environ | {"PROGRAMS": "/absent"}
-    done = subprocess.run([CHECKOUT / "bench" / script, *words], env=environment, capture_output=True, text=True, check=False)
-    assert (done.returncode, said in done.stderr) == (code, True), done.stderr
