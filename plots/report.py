@@ -3,7 +3,7 @@
 
 The directory is that of a run (logs/latest) or of a study (studies/NAME). The figures are written to the same
 directory, each as PNG, SVG and PDF. The page also shows the cost of each layer if the last line of `batchkv-bench
-ceilings` was saved as ceilings*.json, in the directory or in bench/out/.
+ceilings` was saved as ceilings*.json, in the directory.
 """
 
 from __future__ import annotations
@@ -25,13 +25,10 @@ except ModuleNotFoundError as error:
         ".venv/bin/python -m plots.report DIRECTORY"
     )
 
-BENCH_OUT = Path(__file__).resolve().parent.parent / "bench" / "out"
-
 
 def newest_ceilings(directory: Path) -> Path | None:
     """The most recently measured costs of the layers."""
-    files = [path for place in (directory, BENCH_OUT) for path in place.glob("ceilings*.json")]
-    return max(files, key=lambda path: path.stat().st_mtime, default=None)
+    return max(directory.glob("ceilings*.json"), key=lambda path: path.stat().st_mtime, default=None)
 
 
 def make(directory: Path) -> int:
