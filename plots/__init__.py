@@ -25,7 +25,6 @@ These need only the standard library, so that the launcher can import them:
     deployment     nodes, testbed and projection        caveats        setting and doubts
     workload       the workload in one line             units          figures as text
     record_steps   the record's steps in words          summary        the type of summary.json
-    older_programs all that Python guesses where a program does not say it
 
 A new figure of a study is one function in `study_figures`.
 """

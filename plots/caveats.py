@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from plots import deployment, older_programs
+from plots import deployment
 from plots.summary import Finding, Summary
 from plots.units import hit_rate_text
 
@@ -37,21 +37,14 @@ CLAUSES = {
     "repeated-answers": "each answer sent a repeated value only once",
 }
 # By the `kind` of a finding.
-KINDS = {"fault": INVALID, "doubt": DOUBT, "setting": SETTING, "note": NOTE, "caveat": CAVEAT}
-
-
-def figure_of(finding: Finding) -> str:
-    """The figure that a finding puts in doubt; empty if it is no doubt."""
-    return _judged(finding, "QUALIFIED").get("figure", "")
+KINDS = {"fault": INVALID, "doubt": DOUBT, "setting": SETTING, "note": NOTE}
+# A finding before 0.1.2 has no `kind`, so the verdict of its run decides.
+KINDS_BY_VERDICT = {"VALID": NOTE, "QUALIFIED": CAVEAT}
 
 
 def kind(finding: Finding, verdict: str) -> str:
-    """The weight of a finding in a run with this verdict. Only the oldest files have a CAVEAT."""
-    return KINDS[_judged(finding, verdict)["kind"]]
-
-
-def _judged(finding: Finding, verdict: str) -> Finding:
-    return finding if "kind" in finding else older_programs.judged(finding, verdict)
+    """The weight of a finding in a run with this verdict."""
+    return KINDS[finding["kind"]] if "kind" in finding else KINDS_BY_VERDICT.get(verdict, INVALID)
 
 
 def reasons(summary: Summary) -> list[tuple[str, str]]:
@@ -62,23 +55,16 @@ def reasons(summary: Summary) -> list[tuple[str, str]]:
 
 def doubted(summaries: Sequence[Summary]) -> str:
     """The figures that are in doubt in any of these runs: `throughput, latency`."""
-    figures = dict.fromkeys(name for summary in summaries for figure, _ in _caveats(summary) for name in figure.split(" and "))
+    doubts = [finding for summary in summaries for finding in _findings(summary, DOUBT)]
+    figures = dict.fromkeys(name for doubt in doubts for name in doubt["figure"].split(" and "))
     if "latency" in figures:
         figures.pop("latency percentiles", None)
-    return ", ".join(filter(None, figures))
+    return ", ".join(figures)
 
 
 def caption(summaries: Sequence[Summary]) -> str:
     """The doubts about these runs, then their setting; empty if they have neither."""
-    counts = Counter(caveat for summary in summaries for caveat in _caveats(summary))
-    clauses: dict[str, list[str]] = {}
-    for (figure, rule), count in counts.most_common():
-        runs = f" ({count} of {len(summaries)} runs)" if count < len(summaries) else ""
-        clauses.setdefault(figure, []).append(CLAUSES.get(rule, rule) + runs)
-    setting = clauses.pop("", None)
-    said = [f"Doubt about the {figure}: {'; '.join(causes)}." for figure, causes in clauses.items()]
-    if setting:
-        said.append(f"Setting: {'; '.join(setting)}.")
+    said = [sentence for weight in (DOUBT, CAVEAT, SETTING) for sentence in _sentences(summaries, weight)]
     said += dict.fromkeys(filter(None, map(deployment.emulation, summaries)))
     if lacking := sum(deployment.lacks_projection([summary]) for summary in summaries):
         which = "" if lacking == len(summaries) else f" of {lacking} of {len(summaries)} runs"
@@ -89,11 +75,20 @@ def caption(summaries: Sequence[Summary]) -> str:
     return " ".join(said)
 
 
-def _caveats(summary: Summary) -> list[tuple[str, str]]:
-    """The figure in doubt and the rule of each caveat. A setting has no figure."""
-    findings = summary.get("findings", ())
-    caveats = [each for each in findings if kind(each, summary["verdict"]) not in (INVALID, NOTE)]
-    found = [(figure_of(each), each["rule"]) for each in caveats]
-    if older_programs.is_store_on_loopback(summary):
-        found.append(("", "shared-machine"))
-    return list(dict.fromkeys(found))
+def _sentences(summaries: Sequence[Summary], weight: str) -> list[str]:
+    """The findings of one kind, with a sentence for each figure in doubt. The most frequent rule comes first."""
+    counts: Counter[tuple[str, str]] = Counter()
+    for summary in summaries:
+        found = [(finding.get("figure", ""), finding["rule"]) for finding in _findings(summary, weight)]
+        # A run counts once, even if several of its servers have the finding.
+        counts.update(dict.fromkeys(found, 1))
+    clauses: dict[str, list[str]] = {}
+    for (figure, rule), count in counts.most_common():
+        heading = f"Doubt about the {figure}" if weight == DOUBT else weight.capitalize()
+        runs = f" ({count} of {len(summaries)} runs)" if count < len(summaries) else ""
+        clauses.setdefault(heading, []).append(CLAUSES.get(rule, rule) + runs)
+    return [f"{heading}: {'; '.join(causes)}." for heading, causes in clauses.items()]
+
+
+def _findings(summary: Summary, weight: str) -> list[Finding]:
+    return [finding for finding in summary.get("findings", ()) if kind(finding, summary["verdict"]) == weight]

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import mode
 
-from plots import older_programs
 from plots.summary import Summary
 
 # The placements of summary.json, for readers.
@@ -127,10 +126,8 @@ def limit(summary: Summary) -> str:
     found = summary.get("bottleneck") or {}
     if found.get("kind") == "bridge-cpu":
         return BRIDGE_LIMIT
-    client_limits = found.get("client_limits") or older_programs.client_limits(summary)
-    return {"yes": CLIENT_LIMIT, "maybe": EITHER_LIMIT}.get(
-        client_limits, LIMITS.get(found.get("kind", ""), "not known")
-    )
+    by_kind = LIMITS.get(found.get("kind", ""), "not known")
+    return {"yes": CLIENT_LIMIT, "maybe": EITHER_LIMIT}.get(found.get("client_limits", ""), by_kind)
 
 
 def common_limit(summaries: Sequence[Summary]) -> str:

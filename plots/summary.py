@@ -56,7 +56,6 @@ class Summary(TypedDict, total=False):
     verify_failures: int
     bytes_sent: int
     bytes_received: int
-    busiest_worker: float | None
     counts: dict[str, int]
     latency_us: dict[str, float]
     latency_parts_us: dict[str, dict[str, float]]
@@ -82,6 +81,11 @@ class Summary(TypedDict, total=False):
     server_args: list[str]
     projection: dict[str, Any]
     programs: dict[str, str]
+
+
+def is_before_0_1_2(summary: Summary) -> bool:
+    """Whether the summary is from a client that overstates the total latency."""
+    return "latency_by_kind_us" not in summary
 
 
 def has_missed_rate(summary: Summary) -> bool:

@@ -20,6 +20,8 @@ from logged_servers import Servers  # noqa: E402
 from support import NAMES, PROGRAMS, PROGRAMS_ABSENT, Launcher, programs_absent  # noqa: E402
 from user_shell import UserShell  # noqa: E402
 
+from bench.launcher.programs.versions import launcher_version  # noqa: E402
+
 # Each process imports all test files. Their objects live long, so frequent garbage collections free little.
 gc.set_threshold(50_000)
 
@@ -65,6 +67,8 @@ def fake(tmp_path: Path) -> Launcher:
     """The launcher with stand-ins for the two programs, which tests can cause to fail."""
     programs = tmp_path / "programs"
     shutil.copytree(HERE / "programs", programs)
+    for program in programs.iterdir():
+        program.write_text(program.read_text().replace("@VERSION@", launcher_version()))
     return Launcher(programs, tmp_path / "logs")
 
 

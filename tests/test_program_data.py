@@ -1,4 +1,4 @@
-"""The programs tell the launcher their settings and failures as data, and Python's guesses agree with them."""
+"""The programs tell the launcher their settings and failures as data, and the launcher's copy of the defaults agrees with them."""
 
 from __future__ import annotations
 
@@ -13,10 +13,9 @@ from logged_servers import Servers
 from support import BY_COUNT, CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent, run
 
 from bench.launcher.common.flag_words import label_of
-from bench.launcher.programs import queries
+from bench.launcher.programs import client_defaults, queries
 from bench.launcher.study.compare_study.compare import Compare
 from bench.launcher.study.engine import options
-from plots import older_programs
 
 CLIENT = PROGRAMS / "batchkv-client"
 SHORT = ("--records", "1000", *BY_COUNT, "--local", "--no-plots")
@@ -45,13 +44,13 @@ def test_the_client_prints_the_settings_that_its_summary_will_have(real: Launche
 @pytest.mark.parametrize(
     "line", ["", "--theta 0", "--tasks 2", "--batch-size 8", "--window 2", "--in-flight 999", "--rate 9"]
 )
-def test_the_guessed_settings_are_the_clients(line: str) -> None:
+def test_the_predicted_settings_are_the_clients(line: str) -> None:
     asked = queries.client_settings(CLIENT, line.split())
-    guessed = older_programs.client_settings(label_of(line.split()))
+    predicted = client_defaults.settings(label_of(line.split()))
     names = ["secs", "warmup-secs", "seed", "default-load"]
     if "default-load" not in asked and "rate" not in asked:
-        names += older_programs.STANDARD_JOB
-    assert [guessed.get(name) for name in names] == [asked.get(name) for name in names]
+        names += client_defaults.STANDARD_JOB
+    assert [predicted.get(name) for name in names] == [asked.get(name) for name in names]
 
 
 @pytest.mark.parametrize("program", ["client", "server"])
@@ -71,7 +70,6 @@ def test_a_refusal_has_a_kind_only_on_request(program: str, words: list[str], ki
     done = subprocess.run(command, capture_output=True, text=True, check=False, env={queries.FAILURE_VARIABLE: "1"})
     failure = queries.failure_of(done.stdout)
     assert failure["kind"] == kind and words[0] in failure["message"]
-    assert older_programs.program_failure(done.stderr, done.returncode)["kind"] == kind
 
 
 def test_failures_have_their_kinds_in_the_record(real: Launcher, servers: Servers) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import subprocess
 from pathlib import Path
 
 from bench.launcher.__main__ import main as run
@@ -13,7 +12,7 @@ from bench.launcher.common import installation
 from bench.launcher.common.errors import INTERRUPTED, LaunchError, UsageError, reason
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import note, say, warn
-from bench.launcher.programs import tools
+from bench.launcher.programs import queries, tools
 from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.result_files import results
 from bench.launcher.study.main import main as study
@@ -120,10 +119,7 @@ def check(argv: list[str]) -> int:
 def version() -> str:
     """The version and the commit, which the package shares with its programs."""
     client = tools.own_programs([CLIENT_BINARY]) / CLIENT_BINARY
-    done = subprocess.run([client, "--version"], capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise LaunchError(f"{client} does not run: {done.stderr.strip()}")
-    return done.stdout.removeprefix(CLIENT_BINARY).strip()
+    return queries.version_line(client).removeprefix(CLIENT_BINARY).strip()
 
 
 def example(argv: list[str]) -> int:

@@ -13,7 +13,6 @@ import os
 import re
 import shutil
 import signal
-import subprocess
 import sys
 import time
 from pathlib import Path
@@ -21,7 +20,7 @@ from pathlib import Path
 from bench.launcher.common import installation
 from bench.launcher.common.errors import INTERRUPTED, LaunchError, UsageError, reason
 from bench.launcher.common.terminal import say, warn
-from bench.launcher.programs import tools
+from bench.launcher.programs import queries, tools
 from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.result_files.run_record import write_whole
 from bench.launcher.study.engine import logout
@@ -64,7 +63,7 @@ def _publish(bin_dir: Path | None) -> None:
     python = tools.ensure_venv(installation.SOURCES / "tests" / "requirements.txt")
     os.environ["PATH"] = f"{python.parent}{os.pathsep}{os.environ['PATH']}"
     programs = bin_dir.absolute() if bin_dir else tools.own_programs(BINARIES)
-    commit = common_commit([_version(programs / name) for name in BINARIES])
+    commit = common_commit([queries.version_line(programs / name) for name in BINARIES])
     files = installation.SOURCES / "studies" / f"results-{commit}"
     data = {section.name: measured(section, programs, files) for section in SECTIONS}
     blocks = {section.name: page.block(section.commands(), section.rows(data[section.name])) for section in SECTIONS}
@@ -73,13 +72,6 @@ def _publish(bin_dir: Path | None) -> None:
     _draw_charts(data, files)
     write_whole(PAGE, text)
     say(f"{PAGE} and the pictures are new. Check the sentences around the tables, and the figures that README repeats.")
-
-
-def _version(program: Path) -> str:
-    done = subprocess.run([program, "--version"], capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise LaunchError(f"{program} --version ended with {done.returncode}: {done.stderr}")
-    return done.stdout.strip()
 
 
 def common_commit(versions: list[str]) -> str:

@@ -9,7 +9,7 @@ import pytest
 from matplotlib import pyplot
 from support import CHECKOUT
 
-from plots import caveats, curves, older_programs, page, study_figures, units, workload
+from plots import caveats, curves, page, study_figures, units, workload
 from plots.study import PROJECTED, Interval, Point, Study
 from plots.style import new_axes
 
@@ -20,18 +20,11 @@ def point(qualified: int = 0, invalid: int = 0, **values: object) -> Point:
     return Point("", values, "", {"QUALIFIED": qualified, "INVALID": invalid}, {"throughput": RATE})
 
 
-def test_every_rule_has_the_weight_that_the_documents_give_it() -> None:
-    """Older summaries do not report a rule's weight. Another test compares the documents' table with the client's."""
+def test_every_rule_that_qualifies_a_run_has_a_clause() -> None:
+    """Another test compares the documents' table with the client's rules."""
     table = (CHECKOUT / "docs/results.md").read_text().split("| **INVALID** | |")[1].split("\n\n")[0]
-    groups = [group.split("\n", 1) for group in table.split("\n| **")[1:]]
-    titles = {rule: title for title, rows in groups for rule in re.findall(r"^\| `([\w-]+)`", rows, re.MULTILINE)}
-    expected = dict.fromkeys(older_programs.SETTINGS, "QUALIFIED** | **the setting** |") | dict.fromkeys(
-        older_programs.NOTES, "notes** | |"
-    )
-    assert titles == expected | {
-        rule: f"QUALIFIED** | **a doubt about the {figure}** |" for rule, figure in older_programs.DOUBTS.items()
-    }
-    assert caveats.CLAUSES.keys() == {*older_programs.SETTINGS, *older_programs.DOUBTS}
+    groups = [group for group in table.split("\n| **") if group.startswith("QUALIFIED")]
+    assert caveats.CLAUSES.keys() == set(re.findall(r"^\| `([\w-]+)`", "\n".join(groups), re.MULTILINE))
 
 
 def test_the_kind_of_a_finding_is_that_of_its_summary() -> None:
@@ -41,15 +34,22 @@ def test_the_kind_of_a_finding_is_that_of_its_summary() -> None:
 
 
 def test_a_caption_counts_the_runs_of_a_caveat_that_not_all_have() -> None:
-    rules = (["shared-machine", "unsteady"], ["stalled", "stalled", "shared-machine"])
-    runs = [{"verdict": "QUALIFIED", "findings": [{"rule": rule} for rule in each]} for each in rules]
+    shared = {"rule": "shared-machine", "kind": "setting"}
+    unsteady = {"rule": "unsteady", "kind": "note"}
+    stalled = {"rule": "stalled", "kind": "doubt", "figure": "throughput and latency"}
+    runs = [{"verdict": "QUALIFIED", "findings": findings} for findings in ([shared, unsteady], [stalled, stalled, shared])]
     assert caveats.caption(runs) == "Doubt about the throughput and latency: a server stalled (1 of 2 runs). Setting: clients and servers shared a machine."
 
 
-def test_a_caption_names_misses_and_another_store_on_the_clients_machine() -> None:
-    run = {"verdict": "QUALIFIED", "hit_rate": 0.5, "flags": {"target-options": ""}, "per_server": [{"address": "redis://127.0.0.1:1"}]}
-    assert caveats.caption([run]) == "Setting: clients and servers shared a machine. Hit rate: 50 %."
-    assert caveats.caption([run | {"verdict": "VALID"}]) == caveats.caption([run])
+def test_a_caption_names_misses() -> None:
+    assert caveats.caption([{"verdict": "VALID", "hit_rate": 0.5}]) == "Hit rate: 50 %."
+
+
+def test_a_finding_without_a_kind_gets_it_from_the_verdict() -> None:
+    finding = {"rule": "stalled"}
+    kinds = [caveats.kind(finding, verdict) for verdict in ("VALID", "QUALIFIED", "INVALID")]
+    assert kinds == [caveats.NOTE, caveats.CAVEAT, caveats.INVALID]
+    assert caveats.caption([{"verdict": "QUALIFIED", "findings": [finding]}]) == "Caveat: a server stalled."
 
 
 def test_the_workload_of_a_study_is_what_its_runs_share() -> None:

@@ -205,7 +205,9 @@ def test_a_point_needs_a_projection_in_most_of_its_runs() -> None:
 def test_caveats_stand_once_and_invalid_is_in_the_chart(verdict: str, tmp_path: Path) -> None:
     rules = ["refused"] * (verdict == "INVALID") + ["shared-machine", "link-full"]
     checked = [{"rule": rule, "outcome": "spoke", "on": ""} for rule in rules] + [{"rule": "lost-writes", "outcome": "not-asked", "on": ""}]
-    run = summary(1, 1) | {"verdict": verdict, "findings": [{"rule": rule, "reason": rule} for rule in rules], "checked": checked}
+    kinds = {"refused": "fault", "shared-machine": "setting", "link-full": "note"}
+    findings = [{"rule": rule, "reason": rule, "kind": kinds[rule]} for rule in rules]
+    run = summary(1, 1) | {"verdict": verdict, "findings": findings, "checked": checked}
     (tmp_path / "summary.json").write_text(json.dumps(run))
     (tmp_path / "throughput.csv").write_text("second,ops\n1,100\n")
     page, _ = run_page.make(tmp_path, None)

@@ -70,16 +70,17 @@ def test_the_page_says_what_is_not_in_the_curves(study_with_report: Path) -> Non
 def test_a_point_in_doubt_has_its_own_mark(small: Path) -> None:
     """The mark is hollow: it is filled with the paper's colour."""
 
-    def marks(rule: str) -> str:
+    def marks(**finding: str) -> str:
         rows = [json.loads(line) for line in (small / "results.jsonl").read_text().splitlines()]
         for summary in filter(None, (row["summary"] for row in rows)):
-            summary |= {"verdict": "QUALIFIED", "findings": [{"rule": rule, "reason": ""}]}
+            summary |= {"verdict": "QUALIFIED", "findings": [{**finding, "reason": ""}]}
         (small / "results.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
         assert report(small).returncode == 0
         return (small / "throughput-tasks.svg").read_text()
 
     hollow = f"fill: {style.PAPER}; stroke: {style.COLOURS[0]}"
-    assert hollow in marks("crowded") and hollow not in marks("shared-machine")
+    assert hollow in marks(rule="crowded", kind="doubt", figure="throughput and latency")
+    assert hollow not in marks(rule="shared-machine", kind="setting")
 
 
 def test_a_cut_off_line_is_reported(small: Path) -> None:

@@ -96,9 +96,7 @@ class Config:
     shards: str | None = None  # the clients' --shards for that store; None until it is decided
     target: str | None = None  # the URL or the --hosts of a store that runs already; the clients' flags have it too
     down_after_millis: int = known_stores.DOWN_AFTER_MILLIS
-    takes_store_memory: bool = False  # whether the client is new enough to be told the memory of a store's nodes
     client_settings: Settings | None = None  # `flags` of the client's --print-settings; None until it has answered
-    takes_faults: bool = False  # whether the client is new enough to be told the events and a store's members
 
     @property
     def replication(self) -> Replication | None:

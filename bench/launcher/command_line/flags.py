@@ -11,12 +11,7 @@ from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import Settings, flag_value, label_of
 from bench.launcher.faults import events
 from bench.launcher.machines.testbeds import Testbed
-from plots import older_programs
-
-# Older clients lack these flags.
-SHARES_MACHINE = "--shares-machine"
-REFUSE_OVERWRITE = "--refuse-overwrite"
-FAULT_SECS = "--fault-secs"
+from bench.launcher.programs import client_defaults
 
 # Asks a program whether it takes these flags.
 Takes = Callable[[tuple[str, ...]], bool]
@@ -51,8 +46,8 @@ def assign(
         of_testbed = testbed_flags(config.testbed, config.colocate, of_client)
         of_client += of_testbed
         config = replace(config, has_testbed_tasks="--tasks" in of_testbed)
-    if (config.colocate or config.testbed) and client_takes((*of_client, SHARES_MACHINE)):
-        of_client.append(SHARES_MACHINE)
+    if config.colocate or config.testbed:
+        of_client.append("--shares-machine")
     return replace(config, client_args=tuple(of_client), server_args=tuple(of_server), passed_on=())
 
 
@@ -75,9 +70,9 @@ def testbed_flags(testbed: Testbed, is_colocated: bool, given: list[str]) -> lis
 
 
 def client_settings(config: Config) -> Settings:
-    """The client's own answer, or else a guess."""
+    """The client's own answer, or a prediction until the client has answered."""
     typed = [*config.client_args, *(word for words in config.passed_on for word in words)]
-    return config.client_settings or older_programs.client_settings(label_of(typed))
+    return config.client_settings or client_defaults.settings(label_of(typed))
 
 
 def client_seed(config: Config) -> int:
@@ -95,7 +90,7 @@ def warmup_secs(config: Config) -> float:
 
 
 def _seconds(text: str, default: float) -> float:
-    """A guess has the value as it was typed, perhaps with a unit that only the client reads."""
+    """A prediction has the value as it was typed, perhaps with a unit that only the client reads."""
     try:
         return float(text.removesuffix("s"))
     except ValueError:
@@ -104,9 +99,9 @@ def _seconds(text: str, default: float) -> float:
 
 def fault_flags(config: Config) -> list[str]:
     """Tells a client the times of the events."""
-    if not (config.events and config.takes_faults):
+    if not config.events:
         return []
-    return [FAULT_SECS, ",".join(f"{begin}..{end}" for begin, end in events.spans(config.events))]
+    return ["--fault-secs", ",".join(f"{begin}..{end}" for begin, end in events.spans(config.events))]
 
 
 def summary_flags(config: Config) -> list[str]:

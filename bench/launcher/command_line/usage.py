@@ -92,7 +92,7 @@ Where:
 Input and output:
   --config FILE        flags from a TOML file whose keys are their names, `events` a list; the
                        command line wins
-  --bin-dir DIR        run the programs in DIR and build nothing
+  --bin-dir DIR        run the programs in DIR, which must have this version, and build nothing
   --logs DIR           directory for the results (default: logs)
   --no-plots           skip the plots and the report
   --details            print the whole summary: latency in parts, servers, nodes, every check

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-# In every message about a failure of ssh. The studies of earlier releases look for these words.
+# In every message about a failure of ssh. A study looks for these words in the output of a launcher in another process.
 SSH_FAILURE = "ssh failed"
 # The exit code that shells return for SIGINT.
 INTERRUPTED = 130

@@ -27,15 +27,12 @@ from bench.launcher.machines.shell import Shell, on_all
 from bench.launcher.machines.site import Site, endpoint
 from bench.launcher.other_stores import bridge_recheck
 from bench.launcher.other_stores.store_description import filled
-from bench.launcher.programs import queries
-from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.supervision.program import Program, again
 from bench.launcher.supervision.supervisor import NodeFailed
 from plots.summary import RECHECK, Summary
 
 LOOPBACK = "127.0.0.1"
 PORTS_TRIED = 3
-BRIDGED_SERVERS = "--bridged-servers"
 
 
 class BridgedStore(DescribedStore):
@@ -46,13 +43,10 @@ class BridgedStore(DescribedStore):
     def title(self, servers: int) -> str:
         return f"{super().title(servers)} behind bridges"
 
-    def assign_flags(self, programs: Path, servers: int, clients: int) -> Config:
-        client = programs / CLIENT_BINARY
-        if not queries.takes(client, (*self.address_flags([LOOPBACK]), BRIDGED_SERVERS, LOOPBACK)):
-            raise UsageError(f"{client} knows no bridges: use a client of 0.1.3 or later")
+    def assign_flags(self, programs: Path, servers: int) -> Config:
         if self.config.shards or self.config.placement == "modulo":
             raise UsageError(f"the bridge of {self.store.name} chooses the server of each key: leave out --placement and --assignment")
-        return super().assign_flags(programs, servers, clients)
+        return super().assign_flags(programs, servers)
 
     def store_record(self, programs: Path) -> dict[str, object]:
         return super().store_record(programs) | {"bridge": shlex.join(self.store.bridge)}
@@ -95,7 +89,7 @@ class BridgedStore(DescribedStore):
     def client_flags(self, sites: list[Site], hosts: Sequence[str]) -> list[str]:
         # A bridge may hang up while a server is away. The client then waits for it as for a shard that restarts.
         waits = ["--restarted-shards", "0"] if self.config.events else []
-        return [*self.identity_flags(sites), BRIDGED_SERVERS, ",".join(hosts), *waits]
+        return [*self.identity_flags(sites), "--bridged-servers", ",".join(hosts), *waits]
 
     def own_client_flags(self, site: Site) -> list[str]:
         return self.address_flags([_bridge_host(site)])

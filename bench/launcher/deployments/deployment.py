@@ -8,14 +8,13 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
 from bench.launcher.command_line import flags
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common.errors import UsageError
-from bench.launcher.common.terminal import warn
 from bench.launcher.deployments.placement import Placement
 from bench.launcher.deployments.servers import Servers
 from bench.launcher.faults import events
@@ -24,7 +23,6 @@ from bench.launcher.faults.events import Event
 from bench.launcher.machines.nodes import Host, Node, assign_roles, colocate_roles
 from bench.launcher.machines.shell import Shell
 from bench.launcher.machines.site import Site
-from bench.launcher.programs import queries
 from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.supervision.program import Program
 from bench.launcher.supervision.supervisor import NodeFailed
@@ -82,16 +80,9 @@ class Deployment(ABC):
         """The names of the program that the user must have installed on each server's node; any one suffices."""
         return ()
 
-    def assign_flags(self, programs: Path, servers: int, clients: int) -> Config:
+    def assign_flags(self, programs: Path, servers: int) -> Config:
         """Gives each flag to the program that takes it. Raises a UsageError with the program's own objection."""
-        config = self.config
-        client = programs / CLIENT_BINARY
-        if not queries.takes(client, (flags.REFUSE_OVERWRITE,)):
-            if servers + clients > 1:
-                raise UsageError(f"{client} can only measure a running store alone: use a client of 0.1.2 or later")
-            warn(f"{client} is older than 0.1.2, so it overwrites the store's keys without looking at them")
-            config = replace(config, client_args=(*config.client_args, *flags.summary_flags(config)))
-        return flags.assign(config, lambda _: True, lambda _: False, self.added_client_flags)
+        return flags.assign(self.config, lambda _: True, lambda _: False, self.added_client_flags)
 
     def added_client_flags(self, given: list[str]) -> list[str]:
         """The flags that follow the user's."""
@@ -192,8 +183,3 @@ class Deployment(ABC):
     def advice(self, programs: Path, failure: str) -> Iterator[str]:
         """Causes that may explain this failure of a server or bridge."""
         return iter(())
-
-    @property
-    def can_merge(self) -> bool:
-        """Whether the client can merge the run's results."""
-        return True

@@ -27,13 +27,11 @@ from bench.launcher.machines.shell import Shell
 from bench.launcher.machines.site import Site, endpoint
 from bench.launcher.other_stores import store_files, store_results
 from bench.launcher.other_stores.store_description import StoreDescription
-from bench.launcher.programs import queries
 from bench.launcher.programs.names import CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.supervision.program import Program, again
 
 # The only placeholder that --server-args may have. Their other braces are plain text.
 RESULTS_PLACEHOLDER = "{results}"
-STORE_MEMORY = "--store-memory-bytes"
 # A `perf record` that writes into the store's directory, which is removed after the run.
 _LOST_PROFILE = re.compile(r"\bperf record\b(?!.*(-o|--output)[ =]?['\"]?[/$])")
 # The loader prints this, and starts the program without the library.
@@ -68,10 +66,6 @@ class DescribedStore(Deployment):
     @property
     def system_program_names(self) -> tuple[str, ...]:
         return self.store.system_program_names
-
-    def assign_flags(self, programs: Path, servers: int, clients: int) -> Config:
-        takes_memory = queries.takes(programs / CLIENT_BINARY, (STORE_MEMORY, "1"))
-        return replace(super().assign_flags(programs, servers, clients), takes_store_memory=takes_memory)
 
     def added_client_flags(self, given: list[str]) -> list[str]:
         """The client adds up repeated --target-options, so these are only the options that the user has not given."""
@@ -142,7 +136,7 @@ class DescribedStore(Deployment):
     @property
     def only_listens(self) -> bool:
         """Whether an open port is the runner's only sign that a server is ready."""
-        return self.has_members and self.config.takes_faults
+        return self.has_members
 
     def server(self, sites: list[Site], hosts: Sequence[str], index: int, restarts: int = 0) -> Program:
         """--server-args follow the store's command, except that --threads sets that placeholder."""
@@ -190,7 +184,7 @@ class DescribedStore(Deployment):
     def memory_flags(self, servers: Servers) -> list[str]:
         """The memory of the servers' nodes, by which a client judges whether the records can fit."""
         sizes = [servers.record.hardware.get(node.name, {}).get("memory_bytes") for node in self.shards(servers)]
-        return [STORE_MEMORY, ",".join(map(str, sizes))] if self.config.takes_store_memory and all(sizes) else []
+        return ["--store-memory-bytes", ",".join(map(str, sizes))] if all(sizes) else []
 
     def shards(self, servers: Servers) -> list[Node]:
         """The nodes that hold different records."""

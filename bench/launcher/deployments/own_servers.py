@@ -25,7 +25,7 @@ class OwnServers(Deployment):
     def first_server_flags(self, servers: int) -> tuple[str, ...]:
         """The launcher's flags that decide which others the first server accepts."""
 
-    def assign_flags(self, programs: Path, servers: int, clients: int) -> Config:
+    def assign_flags(self, programs: Path, servers: int) -> Config:
         server = programs / SERVER_BINARY
         # The server's message is the better one even for a flag that it takes only in a cluster, or only outside one.
         modes = (("--cluster", "--bootstrap"), ())

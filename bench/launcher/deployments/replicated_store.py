@@ -90,8 +90,6 @@ class ReplicatedStore(DescribedStore):
         return tuple(programs)
 
     def client_flags(self, sites: list[Site], hosts: Sequence[str]) -> list[str]:
-        if not self.config.takes_faults:
-            return self.identity_flags(sites)
         stale = ["--stale-members"] if self.store.allows_stale_reads else []
         return [*self.identity_flags(sites), "--store-members", ",".join(hosts), *stale]
 

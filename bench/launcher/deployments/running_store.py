@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
 from pathlib import Path
 
-from bench.launcher.command_line import flags
 from bench.launcher.command_line.arguments import Config, located
 from bench.launcher.common.flag_words import flag_value
 from bench.launcher.deployments.deployment import Deployment
 from bench.launcher.machines.nodes import Host, Node, client_roles
-from bench.launcher.programs import queries
-from bench.launcher.programs.names import CLIENT_BINARY
 
 
 class RunningStore(Deployment):
@@ -31,23 +27,13 @@ class RunningStore(Deployment):
     def check_server_count(self, servers: int) -> None:
         """The store's servers are not among the nodes."""
 
-    def assign_flags(self, programs: Path, servers: int, clients: int) -> Config:
-        # The launcher's clients cannot ask the user before they overwrite a value.
-        if queries.takes(programs / CLIENT_BINARY, (flags.REFUSE_OVERWRITE,)):
-            config = replace(self.config, client_args=(*self.config.client_args, flags.REFUSE_OVERWRITE))
-            return flags.assign(config, lambda _: True, lambda _: False, self.added_client_flags)
-        return super().assign_flags(programs, servers, clients)
-
     def added_client_flags(self, given: list[str]) -> list[str]:
-        """The user's files with absolute paths, because a client runs in another directory."""
         paths = {flag: flag_value(given, flag) for flag in ("--tls-ca", "--tls-cert", "--tls-key", "--token-file")}
-        return [f"{flag}={located(Path(path)).absolute()}" for flag, path in paths.items() if path]
+        # A client runs in another directory, so it needs absolute paths.
+        files = [f"{flag}={located(Path(path)).absolute()}" for flag, path in paths.items() if path]
+        # The launcher's clients cannot ask the user before they overwrite a value.
+        return ["--refuse-overwrite", *files]
 
     def address_flags(self, hosts: Sequence[str]) -> list[str]:
         """The user's flags have the address."""
         return []
-
-    @property
-    def can_merge(self) -> bool:
-        """The merge of a client before 0.1.2 would demand the servers' files. Such a client runs alone."""
-        return flags.REFUSE_OVERWRITE in self.config.client_args

@@ -16,8 +16,7 @@ from bench.launcher.faults import events
 from bench.launcher.faults.events import Event
 from bench.launcher.machines.shell import Shell
 from bench.launcher.machines.site import Site
-from bench.launcher.programs import queries
-from bench.launcher.programs.names import CLIENT_BINARY, SERVER_BINARY
+from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.supervision.program import Program
 
 
@@ -50,7 +49,7 @@ class SingleServers(OwnServers):
         if any(flag_value(config.server_args, flag) is not None for flag in ("--assignment", "--config")):
             return Placement("given")
         stored = placement.stored_assignment(config, servers)
-        if stored == placement.MODULO or not queries.takes(programs / SERVER_BINARY, ("--assignment", "0")):
+        if stored == placement.MODULO:
             return Placement("modulo")
         if stored and config.placement == "modulo":
             raise UsageError(
@@ -59,9 +58,9 @@ class SingleServers(OwnServers):
             )
         if stored:
             return Placement("stored", stored)
-        client = programs / CLIENT_BINARY
-        if config.placement == "modulo" or not queries.takes(client, ("--deal", "1")):
+        if config.placement == "modulo":
             return Placement("modulo")
+        client = programs / CLIENT_BINARY
         return placement.deal(client, config.client_args, len(servers), flag_value(config.server_args, "--partitions"))
 
     def server(self, sites: list[Site], hosts: Sequence[str], index: int, restarts: int = 0) -> Program:

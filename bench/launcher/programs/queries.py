@@ -1,4 +1,4 @@
-"""Asks batchkv's programs whether they take flags, and which settings follow. They answer in JSON."""
+"""Asks batchkv's programs for their version, whether they take flags, and which settings follow."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from pathlib import Path
 
 from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.flag_words import Settings
-from plots import older_programs
 
 # With this variable a failing program prints a line that begins with the mark: see common/cli/src/failure.rs.
 FAILURE_VARIABLE = "BATCHKV_PRINT_FAILURE"
@@ -29,6 +28,15 @@ class UnknownFlag(UsageError):
         self.flag = flag
 
 
+def version_line(program: Path) -> str:
+    """A program's answer to --version. Raises a LaunchError if the program does not run."""
+    done = _run(program, "--version")
+    if done.returncode != 0:
+        cause = done.stderr.strip() or f"exit code {done.returncode}"
+        raise LaunchError(f"{program} does not run: {cause}")
+    return done.stdout.strip()
+
+
 def check_flags(program: Path, flags: Sequence[str]) -> None:
     """Raises a UsageError with the program's own message if it does not accept these flags."""
     done = _run(program, *flags, "--check")
@@ -37,7 +45,7 @@ def check_flags(program: Path, flags: Sequence[str]) -> None:
         return
     # Some messages already begin with the program's name.
     message = f"{program.name}: {done.stderr.strip().removeprefix(f'{program.name}: ')}"
-    failure = failure_of(done.stdout) or older_programs.program_failure(message, done.returncode)
+    failure = failure_of(done.stdout) or {"kind": "usage"}
     if failure["kind"] == "part-missing":
         raise PartMissing(message)
     if failure["kind"] == "unknown-flag":
@@ -55,7 +63,7 @@ def takes(program: Path, flags: Sequence[str]) -> bool:
 
 
 def client_settings(client: Path, flags: Sequence[str]) -> Settings | None:
-    """The settings of a run with these valid flags. None if the client is too old to print them."""
+    """The settings of a run with these valid flags. None if the client fails before it prints them."""
     return settings_of(_run(client, *flags, *PRINT_SETTINGS).stdout)
 
 

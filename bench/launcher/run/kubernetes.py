@@ -17,7 +17,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -30,6 +30,7 @@ from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.signals import postponed
 from bench.launcher.common.terminal import say, warn
 from bench.launcher.faults.events import Event, Outcome, check_each, check_window, find_target
+from bench.launcher.programs import versions
 from bench.launcher.programs.names import CLIENT_BINARY
 from bench.launcher.programs.queries import PRINT_SETTINGS, settings_of
 from bench.launcher.result_files import results
@@ -57,13 +58,14 @@ def run(config: Config, command: str) -> int:
     pods = StatefulSet(config.kubernetes)
     check_each(config.events, partial(event_refusal, config.servers or pods.size()))
     pods.wait_for_pods()
+    version_line = pods.run(CLIENT_BINARY, "--version")
+    versions.check("the servers' image", version_line, cure="upgrade the StatefulSet to an image of that version")
     args = config.client_args
     try:
-        pods.run(CLIENT_BINARY, *args, "--check")
+        printed = pods.run(CLIENT_BINARY, *args, *PRINT_SETTINGS)
     except LaunchError as error:
         raise UsageError(str(error)) from None
-    with suppress(LaunchError):  # the image has an older client
-        config = replace(config, client_settings=settings_of(pods.run(CLIENT_BINARY, *args, *PRINT_SETTINGS)))
+    config = replace(config, client_settings=settings_of(printed))
     check_window(config.events, flags.window_secs(config))
     status_line.expect(launch.expected_secs(config))
     record = Record(results.make_run_dir(config.logs, datetime.now()), command, [])

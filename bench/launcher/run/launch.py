@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import math
 import secrets
-import shutil
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -349,16 +348,10 @@ def conclude(deployment: Deployment, client: Path, record: Record) -> int:
     """Merges the results and presents them. Returns the run's exit code."""
     run_dir = record.run_dir
     config = deployment.config
-    code = 0
-    if not deployment.can_merge:
-        for path in run_dir.glob("client-*/*"):
-            shutil.copy(path, run_dir)
-        say(f"the summary is in {run_dir}/kvsclient-{record.nodes[0].name}.log")
-    else:
-        # The merge reads the failures of bridges from the record.
-        record.write()
-        with status_line.hidden():
-            code = results.merge(client, run_dir, *flags.summary_flags(config))
+    # The merge reads the failures of bridges from the record.
+    record.write()
+    with status_line.hidden():
+        code = results.merge(client, run_dir, *flags.summary_flags(config))
     try:
         results.add_to_summary(run_dir, "hardware", record.hardware)
         results.add_to_summary(run_dir, "server_args", record.server_args)

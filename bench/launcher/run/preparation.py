@@ -16,7 +16,7 @@ from bench.launcher.faults import events, isolation
 from bench.launcher.machines import cloudlab
 from bench.launcher.machines.nodes import Host, Node, parse_hosts_file
 from bench.launcher.machines.preflight import Programs
-from bench.launcher.programs import queries, tools
+from bench.launcher.programs import queries, tools, versions
 from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 
 # The open files per node (its pipes and processes), and those that Python and the build need.
@@ -38,7 +38,7 @@ def prepare(deployment: Deployment) -> tuple[Deployment, list[Node], Programs]:
     events.check_nodes(config.events, founders, clients, links_change=config.has_namespaces or not is_local)
     # The machines of an experiment have the cores to build everything, and runs of all kinds before them.
     minimal = is_local and deployment.fits_minimal_build and not config.tls
-    deployment, programs = prepare_programs(deployment, founders, clients, minimal)
+    deployment, programs = prepare_programs(deployment, founders, minimal)
     events.check_window(config.events, flags.window_secs(deployment.config))
     return deployment, nodes, programs
 
@@ -81,33 +81,30 @@ def fit_open_files(nodes: int) -> None:
         )
 
 
-def prepare_programs(deployment: Deployment, servers: int, clients: int, minimal: bool) -> tuple[Deployment, Programs]:
+def prepare_programs(deployment: Deployment, servers: int, minimal: bool) -> tuple[Deployment, Programs]:
     """The run's programs, with all parts that its flags need, and the flags of each. `minimal`: see `tools.build`."""
     try:
         programs = find_programs(deployment, minimal)
-        return with_flags(deployment, programs.directory, servers, clients), programs
+        return with_flags(deployment, programs.directory, servers), programs
     except queries.PartMissing:
         programs = find_programs(deployment, minimal=False)
-        return with_flags(deployment, programs.directory, servers, clients), programs
+        return with_flags(deployment, programs.directory, servers), programs
 
 
 def find_programs(deployment: Deployment, minimal: bool) -> Programs:
     """The launcher's own programs, or those of --bin-dir. `minimal`: see `tools.build`."""
     config = deployment.config
     needed = (SERVER_BINARY, CLIENT_BINARY, *([ADMIN_BINARY] if deployment.has_admin or config.tls else []))
+    if config.bin_dir:
+        versions.check_bin_dir(config.bin_dir, needed if deployment.server_program else [CLIENT_BINARY])
     directory = config.bin_dir.resolve() if config.bin_dir else tools.own_programs(needed, minimal)
-    for name in needed if deployment.server_program else [CLIENT_BINARY]:
-        if config.bin_dir and not (directory / name).is_file():
-            raise UsageError(f"--bin-dir {config.bin_dir} holds no {name}")
     return Programs(directory, deployment.has_admin, deployment.server_program or CLIENT_BINARY)
 
 
-def with_flags(deployment: Deployment, programs: Path, servers: int, clients: int) -> Deployment:
+def with_flags(deployment: Deployment, programs: Path, servers: int) -> Deployment:
     """The deployment with each flag at the program that takes it, and with the client's settings."""
-    assigned = replace(deployment, config=deployment.assign_flags(programs, servers, clients))
+    assigned = replace(deployment, config=deployment.assign_flags(programs, servers))
     client = programs / CLIENT_BINARY
     unknown_flags.check(client, assigned.checked_client_flags)
     settings = queries.client_settings(client, assigned.checked_client_flags)
-    has_faults_or_members = bool(assigned.config.events) or assigned.has_members
-    takes_faults = has_faults_or_members and queries.takes(client, (flags.FAULT_SECS, "0..1"))
-    return replace(assigned, config=replace(assigned.config, client_settings=settings, takes_faults=takes_faults))
+    return replace(assigned, config=replace(assigned.config, client_settings=settings))

@@ -3,7 +3,7 @@
     load        2 s       1,000,000 records
     measured    3 s       1,307,665 ops/s   p99     2.1 ms   0 errors<tab>HISTOGRAM
 
-Percentiles cannot be added, so the p99 comes from the sum of the histograms. The line of an older client ends with `ops/s`.
+Percentiles cannot be added, so the p99 comes from the sum of the histograms.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Second:
     number: int
     count: int  # operations; in the load all records so far
     errors: int
-    histogram: str  # empty: neither it nor the errors are known
+    histogram: str  # empty in the load, on Kubernetes, and in a line that was cut off
 
     @property
     def position(self) -> tuple[int, int]:

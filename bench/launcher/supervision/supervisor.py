@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from bench.launcher.common.errors import SSH_FAILURE, LaunchError, SshFailed, reason
+from bench.launcher.common.errors import SSH_FAILURE, LaunchError, SshFailed, UsageError, reason
 from bench.launcher.common.signals import postponed
 from bench.launcher.machines import scripts
 from bench.launcher.machines.nodes import Node
@@ -29,7 +29,6 @@ from bench.launcher.machines.shell import LOGINS_MAX, SCRIPT_SECS, SSH_FAILED, S
 from bench.launcher.programs import queries
 from bench.launcher.supervision import seconds
 from bench.launcher.supervision.program import Program, again
-from plots import older_programs
 
 # Longer than the time after which the node itself sends SIGKILL, so that the node acts first.
 STOP_SECS = scripts.KILL_AFTER_SECS + 5
@@ -293,7 +292,7 @@ class Supervisor:
         elif running.exit_code is None:
             failed.kind = "timeout"
         elif running.exit_code in (1, 2):  # any other code is that of a signal or a crash, without a message
-            details = running.failure or older_programs.failure_in_log(tail, code)
+            details = running.failure or {"kind": UsageError.kind if code == UsageError.exit_code else "failed"}
             failed.details = {key: text for key, text in details.items() if text}
             failed.kind = failed.details["kind"]
         return failed

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from bench.launcher.common.flag_words import label_of
-from plots import older_programs
+from bench.launcher.programs import client_defaults
 from plots.summary import Summary
 
 SETTINGS = ("tasks", "batch-size")
 # This flag asks for the standard job. A flag for its tasks would replace those of a testbed.
-STANDARD_BATCHES = ("--batch-size", older_programs.STANDARD_JOB["batch-size"])
+STANDARD_BATCHES = ("--batch-size", client_defaults.STANDARD_JOB["batch-size"])
 # Sets the batches of the default load, in place of the client's own trial of the store.
 BATCH_SIZE_FLAG = "--default-batch-size"
 # Appended to a run's flags, these make it a probe: a short run that shows which load its store needs.
@@ -63,7 +63,7 @@ def operations(summary: Summary) -> int:
 
 def is_named(flags: Sequence[str]) -> bool:
     """A study needs the answer before the build, and for other commits, so it cannot ask the client."""
-    return "default-load" not in older_programs.client_settings(label_of(flags))
+    return "default-load" not in client_defaults.settings(label_of(flags))
 
 
 def is_named_in_part(flags: Sequence[str]) -> bool:

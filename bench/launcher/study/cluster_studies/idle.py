@@ -18,7 +18,7 @@ from bench.launcher.common.terminal import say
 from bench.launcher.deployments.cluster_admin import Cluster, missing, uneven
 from bench.launcher.machines.nodes import Node
 from bench.launcher.machines.shell import shell_for
-from bench.launcher.programs import tools
+from bench.launcher.programs import tools, versions
 from bench.launcher.programs.names import ADMIN_BINARY, CLIENT_BINARY, SERVER_BINARY
 from bench.launcher.study.engine import logout, options, progress, usage
 from bench.launcher.study.engine.series import Series
@@ -47,7 +47,11 @@ def main(argv: list[str]) -> int:
         raise UsageError(f"idle makes no run, so it takes no {refused[0]}: see --help")
     servers, replicas, partitions = (values.get(flag, default) for flag, default in COUNTS.items())
     logout.announce(progress.duration(IDLE_SECS + servers))
-    programs = values.get("--bin-dir") or tools.own_programs((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
+    programs = values.get("--bin-dir")
+    if programs:
+        versions.check_bin_dir(programs, (SERVER_BINARY, ADMIN_BINARY))
+    else:
+        programs = tools.own_programs((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))
     try:
         say(measure(programs, servers, replicas, "--partitions", str(partitions)))
     except Terminated:

@@ -10,8 +10,8 @@ from bench.launcher.study.analysis.metrics import METRICS
 from bench.launcher.study.compare_study import interleaved
 from bench.launcher.study.compare_study.comparison import ORDER, PASSED, REGRESSED, UNDECIDED, compared, gate, of_ratios
 from bench.launcher.study.compare_study.sides import Side, load_is_labelled
-from plots import deployment, older_programs, outages
-from plots.summary import Summary
+from plots import deployment, outages
+from plots.summary import Summary, is_before_0_1_2
 from plots.units import ms_text
 
 PERCENTILES = ("p50", "p99")
@@ -35,7 +35,7 @@ def notices(sides: dict[str, Side], runs: dict[str, Summary]) -> list[str]:
     labelled = {*description.differing(sides["A"].label, sides["B"].label)} - {"target"}
     if names := sorted(labelled - {"bin-dir", *a, *b}):
         said.append(f"the summaries do not report {', '.join(names)}, so they do not confirm that difference")
-    if len(set(map(older_programs.is_before_0_1_2, first.values()))) > 1:
+    if len(set(map(is_before_0_1_2, first.values()))) > 1:
         said.append(
             "one side's client is of 0.1.1 or older and overstates the total latency: compare the service times"
         )

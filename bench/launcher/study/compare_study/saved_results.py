@@ -26,8 +26,8 @@ from bench.launcher.study.grid_studies import study_dir
 from bench.launcher.study.grid_studies.axes import Point
 from bench.launcher.study.grid_studies.plan import key
 from bench.launcher.study.grid_studies.point_texts import describe
-from plots import caveats, older_programs, workload
-from plots.summary import Summary, has_missed_rate
+from plots import caveats, workload
+from plots.summary import Summary, has_missed_rate, is_before_0_1_2
 from plots.units import many
 
 FILE = "comparison.json"
@@ -145,7 +145,7 @@ def compared(a: list[SavedRun], b: list[SavedRun]) -> dict[str, Any]:
         notices.append(f"Left out: {many(lone, 'point')} that only one side has measured.")
     if faulty := sum(not run.counts for run in (*a, *b)):
         notices.append(f"Left out: {many(faulty, 'INVALID or FAILED run')}.")
-    if len(set(map(older_programs.is_before_0_1_2, summaries))) > 1:
+    if len(set(map(is_before_0_1_2, summaries))) > 1:
         notices.append("One side's client is of 0.1.1 or older, and overstates the latency.")
     knees = {side: runs[0].knee for side, runs in zip("AB", (a, b)) if runs[0].knee}
     if knees:

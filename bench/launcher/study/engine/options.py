@@ -17,7 +17,6 @@ from bench.launcher.command_line.arguments import SWITCHES as RUN_SWITCHES
 from bench.launcher.common import config_file, installation
 from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import is_flag
-from plots import older_programs
 
 COUNTS = {"": 1, "k": 10**3, "K": 10**3, "M": 10**6, "G": 10**9, "T": 10**12}
 DAY = 86_400
@@ -38,6 +37,13 @@ NUMBERS: dict[str, tuple[dict[str, Any], float, float, bool]] = {
 }
 PATHS = ("--file", "--launcher", "--studies", "--bin-dir", "--hosts-file")
 SWITCHES = ("--quick", "--retry-failed", "--dry-run", "--no-report", "--help", "-h")
+# The flags of the client and of the server that take no value. Each has an opposite with `no-`.
+# A study divides its command line before the build, so it cannot ask the programs.
+PROGRAM_SWITCHES = (
+    "allow-public", "audit", "bootstrap", "cache", "check", "cluster", "dedup-answers", "drain-on-exit",
+    "grpc-reflection", "load", "overwrite", "print-settings", "resp-single-key-transactions", "s", "scatter",
+    "server-time", "shares-machine", "t", "verify",
+)  # fmt: skip
 # An unknown flag that is this similar to one of the study is a typing error, and no flag of a run.
 SIMILARITY_MIN = 0.85
 QUICK_RECORDS = 100_000
@@ -161,7 +167,7 @@ def _has_value(word: str, following: deque[str]) -> bool:
         return False
     if f"--{name}" in VALUE_FLAGS:
         return True
-    switches = {each.removeprefix("--").removeprefix("no-") for each in (*RUN_SWITCHES, *older_programs.SWITCHES)}
+    switches = {each.removeprefix("--").removeprefix("no-") for each in (*RUN_SWITCHES, *PROGRAM_SWITCHES)}
     return name.removeprefix("no-") not in switches and not is_flag(following[0])
 
 

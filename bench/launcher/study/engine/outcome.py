@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.launcher.common.errors import PortInUse, SshFailed, UsageError
+from bench.launcher.common.errors import SSH_FAILURE, PortInUse, SshFailed, UsageError
 from bench.launcher.result_files import run_record
-from plots import older_programs
 from plots.summary import Summary
 
 VERDICTS = ("VALID", "QUALIFIED", "INVALID", "FAILED")
@@ -18,6 +18,7 @@ VERDICTS = ("VALID", "QUALIFIED", "INVALID", "FAILED")
 COUNTED = ("VALID", "QUALIFIED")
 # The files with the launcher's output and error messages.
 OUTPUT, COMPLAINTS = "launcher.log", "launcher-complaints.log"
+QUOTED_LINES_MAX = 5
 
 
 @dataclass(frozen=True)
@@ -38,10 +39,10 @@ class Outcome:
         latest = logs / "latest"
         files = logs / os.readlink(latest) if latest.is_symlink() else logs
         failures = known or (_read(files / run_record.NAME) or {}).get("failures", [])
-        has_kinds = bool(failures) and all("kind" in failure for failure in failures)
-        if exit_code and known is None and not has_kinds:
-            complaints = (logs / COMPLAINTS).read_text(encoding="utf-8", errors="replace")
-            failures = older_programs.run_failures(failures, complaints, exit_code)
+        if exit_code and known is None and not failures:
+            failures = _quoted_failures((logs / COMPLAINTS).read_text(encoding="utf-8", errors="replace"))
+        # A run.json before 0.1.3 has no kinds.
+        failures = [{"kind": "failed", **failure} for failure in failures]
         return Outcome(exit_code, files, failures, _read(latest / "summary.json"))
 
     def failure(self, kind: str) -> dict[str, Any] | None:
@@ -87,6 +88,15 @@ class Outcome:
         if verdict == "QUALIFIED" and not self.reason:  # --strict or --fail-on-doubt
             return "FAILED", " ".join([f"exit code {self.exit_code}:", *summary.get("reasons", [])[:1]]).rstrip(":")
         return "FAILED", self.reason or f"exit code {self.exit_code}"
+
+
+def _quoted_failures(complaints: str) -> list[dict[str, Any]]:
+    """The failure of a launcher that has left no run.json, from its error messages. A failure of ssh must keep its kind."""
+    for message in re.split(r"^(?:run-cluster\.sh|batchkv run): (?:FAILED: )?", complaints, flags=re.MULTILINE):
+        if SSH_FAILURE in message:
+            return [{"kind": SshFailed.kind, "node": None, "role": None, "reason": message.strip()}]
+    last_lines = [line.strip() for line in complaints.splitlines() if line.strip()][-QUOTED_LINES_MAX:]
+    return [{"kind": "failed", "node": None, "role": None, "reason": "; ".join(last_lines)}] if last_lines else []
 
 
 def _read(path: Path) -> Any:  # noqa: ANN401 (a file of any kind)

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import label_of
+from bench.launcher.programs import client_defaults
 from bench.launcher.study.engine.options import convert
-from plots import older_programs
 
 # The time to start the programs, load the standard job's records and collect the results.
 OVERHEAD_SECS = 3
@@ -23,7 +23,7 @@ def of_run(words: Sequence[str]) -> float:
 
 def stages_secs(words: Sequence[str]) -> float:
     """The seconds of the warm-up and the window."""
-    settings = older_programs.client_settings(label_of(words))
+    settings = client_defaults.settings(label_of(words))
     return _seconds(settings["secs"]) + _seconds(settings["warmup-secs"])
 
 

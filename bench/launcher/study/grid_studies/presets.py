@@ -10,17 +10,17 @@ from bench.launcher.command_line.arguments import parse as parse_launcher_args
 from bench.launcher.common.errors import UsageError
 from bench.launcher.deployments import kinds
 from bench.launcher.machines.testbeds import WARMUP_SECS_MIN
+from bench.launcher.programs import client_defaults
 from bench.launcher.study.analysis import default_load
 from bench.launcher.study.engine.options import QUICK_RECORDS
 from bench.launcher.study.grid_studies import course, other_stores, tables
 from bench.launcher.study.grid_studies.arguments import Arguments
 from bench.launcher.study.grid_studies.axes import Axes, Value, parse_axes
 from bench.launcher.study.grid_studies.plan import PLACING, Definition, Run, flag_names, key
-from plots import older_programs
 
 T = TypeVar("T")
 # The client's default once its tasks are given.
-BATCH_SIZE_DEFAULT = int(older_programs.STANDARD_JOB["batch-size"])
+BATCH_SIZE_DEFAULT = int(client_defaults.STANDARD_JOB["batch-size"])
 LOAD_BATCH_SIZE = 1024
 # A study's highest load on a testbed, over the testbed's default load. More would wait in queues for most of a run.
 TESTBED_LOAD_FACTOR_MAX = 4

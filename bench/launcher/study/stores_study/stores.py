@@ -46,8 +46,7 @@ from bench.launcher.machines import preflight, ssh_masters
 from bench.launcher.machines.nodes import Node, parse_hosts_file
 from bench.launcher.other_stores import store_description
 from bench.launcher.other_stores.known_stores import DOWN_AFTER_MILLIS, STORES, Store
-from bench.launcher.programs import queries
-from bench.launcher.programs.names import CLIENT_BINARY
+from bench.launcher.programs import client_defaults
 from bench.launcher.study.analysis import default_load, description
 from bench.launcher.study.analysis.description import Labelled, Mislabelled
 from bench.launcher.study.engine import options, time_estimate
@@ -60,7 +59,6 @@ from bench.launcher.study.stores_study.store_catalog import Form, find, of_file
 from bench.launcher.study.stores_study.store_nodes import Machines, checked
 from bench.launcher.study.stores_study.store_run import Job, figures, place_words, run_words
 from bench.launcher.study.stores_study.store_tables import Row, Run
-from plots import older_programs
 from plots.summary import WRONG_ANSWERS, Summary
 
 BATCH_SIZE, TASKS = 512, 32
@@ -140,11 +138,11 @@ class Stores(Series):
         self._first: Labelled | None = None
         self._batch_size = BATCH_SIZE
         self._is_bounded = bool(self._base_load()) and not {"rate", "in-flight"} & label_of(self.flags).keys()
-        # Until `check` has asked the nodes and the client, this machine and a guess stand for them.
+        # Until `check` has asked the nodes and the client, this machine and the client's defaults stand for them.
         self._machines: Machines | None = None
         self._cores = len(os.sched_getaffinity(0))
         self._rows = self._chosen()
-        self._job = self._job_for(older_programs.client_settings(label_of([*self._base_load(), *self.flags])))
+        self._job = self._job_for(client_defaults.settings(label_of([*self._base_load(), *self.flags])))
 
     def _chosen(self) -> list[Row]:
         """The named stores, or else all that are installed and fit the machines, with their default partitions."""
@@ -203,12 +201,11 @@ class Stores(Series):
         self._machines = checked(self.runner.own_programs(), self._members, self._hosts, self._ssh_options)
         self._cores = preflight.cores(self._machines.members[0])
         self._rows = self._chosen()
-        self._is_bounded &= queries.takes(self.runner.own_programs() / CLIENT_BINARY, ("--in-flight", "1"))
         self._job = self._job_for(self._client_settings(self._base_load()))
         if self._has_own_load() and "reduced-load" in (default := self._client_settings([])):
             self._reduce_batches(max(2, int(default["batch-size"]) // DEFAULT_BATCH_RATIO), "the values are long")
         if self._is_bounded and "--in-flight" not in self._job.common:
-            raise UsageError("write --batch-size, --tasks and --window as digits for this client, or give --in-flight")
+            raise UsageError("write --batch-size, --tasks and --window as digits for --launcher, or give --in-flight")
 
     def _has_own_load(self) -> bool:
         """Whether the study chooses the load, and not the user."""
@@ -326,6 +323,6 @@ class Stores(Series):
 
 
 def in_flight_flags(settings: Settings) -> list[str]:
-    """Bounds a closed loop to the operations that one server would have. A guess may lack the client's numbers."""
+    """Bounds a closed loop to the operations that one server would have. Predicted settings may still have their units."""
     sizes = [settings[name] for name in ("batch-size", "tasks", "window")]
     return ["--in-flight", str(math.prod(map(int, sizes)))] if all(map(str.isdecimal, sizes)) else []

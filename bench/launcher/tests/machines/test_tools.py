@@ -78,10 +78,11 @@ if [ "$1" = metadata ]; then echo "{\\"target_directory\\":\\"$(dirname "$0")\\"
 if [ "$1" = --version ]; then echo cargo 9.9; exit; fi
 echo "$*" >> "$(dirname "$0")/built"
 mkdir -p "$release"
-refuse='case "$*" in *--engine*) echo "this program was built without that part" >&2; exit 2; esac'
+echo 'batchkv-failure {"kind": "part-missing"}' > "$release/failure"
+refuse="case \\"\\$*\\" in *--engine*) cat $release/failure; exit 2; esac"
 echo '#!/bin/sh' | tee "$release/batchkv-server" > "$release/batchkv-client"
 echo 'case "$*" in *--engine*) exit 2; esac' >> "$release/batchkv-client"
-case "$*" in *--no-default-features*) echo "echo '0.1 (minimal)'; $refuse" >> "$release/batchkv-server"; esac
+case "$*" in *--no-default-features*) echo "$refuse; echo '0.1 (minimal)'" >> "$release/batchkv-server"; esac
 chmod +x "$release"/*
 """
 
@@ -107,7 +108,7 @@ def test_the_programs_are_built_as_they_are_measured(cargo: Path) -> None:
 def test_a_server_is_built_with_what_flags_need_and_keeps_it(cargo: Path) -> None:
     def builds(*argv: str, minimal: bool = True) -> list[str]:
         (cargo.parent / "built").unlink(missing_ok=True)
-        deployment, _ = preparation.prepare_programs(kinds.choose(arguments.parse(["--local", *argv])), 1, 1, minimal)
+        deployment, _ = preparation.prepare_programs(kinds.choose(arguments.parse(["--local", *argv])), 1, minimal)
         assert ("--engine" in deployment.config.server_args) == ("--engine" in argv)
         lines = (cargo.parent / "built").read_text().splitlines()
         return ["minimal" if line.endswith(" --no-default-features") else "whole" for line in lines]

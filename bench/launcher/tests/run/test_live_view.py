@@ -43,10 +43,10 @@ def test_a_second_has_the_sums_and_the_p99_of_all_operations(capsys: pytest.Capt
 def test_a_silent_client_holds_no_line_back_for_long_and_is_missed_aloud(capsys: pytest.CaptureFixture) -> None:
     lines = ClientLines([A, B])
     for node, second in ((A, 1), (A, 2), (A, 3), (B, 1), (B, 2)):
-        lines.show(node, f"measured    {second} s       1,000 ops/s")
+        lines.show(node, measured(second, [50]))
     lines.end(B)
-    alone = "1,000 ops/s (only 1 of 2 clients)"
-    assert printed(capsys) == [f"measured 1 s {alone}", "measured 2 s 2,000 ops/s", f"measured 3 s {alone}"]
+    alone = "50 ops/s p99 1.0 ms 0 errors (only 1 of 2 clients)"
+    assert printed(capsys) == [f"measured 1 s {alone}", "measured 2 s 100 ops/s p99 1.0 ms 0 errors", f"measured 3 s {alone}"]
 
 
 def test_a_pause_is_shown_once_when_it_takes_effect_and_once_when_it_ends(capsys: pytest.CaptureFixture) -> None:

@@ -6,7 +6,6 @@ import socketserver
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -41,7 +40,7 @@ def described(**keys: object) -> StoreDescription:
 
 
 def test_each_member_gets_all_addresses_also_at_a_restart() -> None:
-    config = Config(store=described(), events=tuple(events.parse_all("1 kill 2 and 3 restart")), takes_faults=True)
+    config = Config(store=described(), events=tuple(events.parse_all("1 kill 2 and 3 restart")))
     plan = make_plan(choose(config), SITES, [80, 81, 82], 7)
     hosts = "10.0.0.0:80,10.0.0.1:81,10.0.0.2:82"
     expected = ("./server", "2", "10.0.0.0:90,10.0.0.1:91,10.0.0.2:92", hosts)
@@ -50,14 +49,12 @@ def test_each_member_gets_all_addresses_also_at_a_restart() -> None:
     client = plan.clients[0].command
     assert (flag_value(client, "--store-members"), flag_value(client, "--fault-secs")) == (hosts, "1.0..1.0,1.0..3.0")
     assert "--stale-members" not in client and "--only-listens" in plan.servers[0].command
-    older = make_plan(choose(replace(config, takes_faults=False)), SITES, [80, 81, 82], 7)
-    assert not {"--store-members", "--fault-secs", "--only-listens"} & {*older.clients[0].command, *older.servers[0].command}
 
 
 def test_of_the_known_stores_only_those_with_redis_replicas_allow_stale_reads() -> None:
     strict = [name for name, store in KNOWN.items() if store.replication and not store.allows_stale_reads]
     assert strict == ["batchkv-resp-replicated", "etcd-replicated"]
-    config = Config(store=described(**{"stale-reads": True}), takes_faults=True)
+    config = Config(store=described(**{"stale-reads": True}))
     assert "--stale-members" in make_plan(choose(config), SITES, [80, 81, 82], 7).clients[0].command
 
 

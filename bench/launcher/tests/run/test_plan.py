@@ -168,12 +168,12 @@ def test_endpoints() -> None:
     assert endpoint("fd00::1", 1) == "[fd00::1]:1"
 
 
-# Each command line after a $, and then the commands that the release 4441fbbd gave its nodes.
-RELEASED = (Path(__file__).parents[1] / "data/commands.txt").read_text().removeprefix("$ ").split("\n$ ")
+# Each command line after a $, and then the commands of its nodes.
+COMMANDS = (Path(__file__).parents[1] / "data/commands.txt").read_text().removeprefix("$ ").split("\n$ ")
 
 
-@pytest.mark.parametrize("block", RELEASED, ids=lambda block: block.partition("\n")[0])
-def test_nodes_get_the_released_commands(block: str) -> None:
+@pytest.mark.parametrize("block", COMMANDS, ids=lambda block: block.partition("\n")[0])
+def test_each_node_gets_its_command(block: str) -> None:
     line, *expected = block.splitlines()
     deployment = choose(parse(shlex.split(line)))
     nodes = deployment.roles([])

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from bench.launcher.programs.versions import launcher_version
+
 CHECKOUT = Path(__file__).resolve().parents[4]
 PATIENCE_SECS = 240
 
@@ -20,6 +22,7 @@ pytestmark = pytest.mark.full
 @pytest.fixture
 def kubectl(tmp_path: Path) -> Path:
     (tmp_path / "replicas").write_text("3")
+    (tmp_path / "version").write_text(launcher_version())
     return Path(shutil.copy(Path(__file__).parents[1] / "data" / "kubectl", tmp_path))
 
 
@@ -54,6 +57,15 @@ def test_an_interrupted_run_leaves_nothing(kubectl: Path) -> None:
         run.communicate(timeout=PATIENCE_SECS)
     assert run.returncode == 130 and (kubectl.parent / "replicas").read_text() == "3"
     assert "delete pod batchkv-load-" in (kubectl.parent / "commands").read_text()
+
+
+def test_an_image_of_another_version_is_refused_before_the_cluster_changes(kubectl: Path) -> None:
+    (kubectl.parent / "version").write_text("0.0.9")
+    with start(kubectl, "--servers", "4") as run:
+        _, errors = run.communicate(timeout=PATIENCE_SECS)
+    assert run.returncode == 2
+    assert f"image has version 0.0.9, but this launcher needs its own version {launcher_version()}: upgrade" in errors
+    assert "scale" not in (kubectl.parent / "commands").read_text()
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from mock_runs import MockRuns
 
 from bench.launcher.command_line import flags
 from bench.launcher.command_line.arguments import parse
-from bench.launcher.programs import queries
+from bench.launcher.programs import versions
 from bench.launcher.study.cluster_studies import idle
 from bench.launcher.study.engine.execution import Execution
 from bench.launcher.study.engine.runner import Runner
@@ -21,7 +21,7 @@ def runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> MockRuns:
     monkeypatch.setenv("BATCHKV_CALLED_FROM", str(tmp_path))
     monkeypatch.setattr(Execution, "execute", lambda execution, _: mock.execute(execution))
     monkeypatch.setattr(Runner, "check", lambda _, request: flags.client_settings(parse(request.words)))
-    monkeypatch.setattr(queries, "takes", lambda *_: True)
+    monkeypatch.setattr(versions, "check_bin_dir", lambda *_: None)
     monkeypatch.setattr(idle, "measure", lambda *_, **__: "idle")
     monkeypatch.setattr(Runner, "check_node_software", lambda *_: None)
     return mock

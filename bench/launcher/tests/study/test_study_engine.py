@@ -16,7 +16,6 @@ from mock_runs import MockRuns
 
 from bench.launcher.common.errors import UsageError
 from bench.launcher.common.flag_words import label_of
-from bench.launcher.programs import queries
 from bench.launcher.programs.tools import CHECKOUT
 from bench.launcher.study.compare_study.compare import Compare
 from bench.launcher.study.engine import options
@@ -209,10 +208,9 @@ def test_an_unbuilt_store_does_not_keep_the_others_from_running(runs: MockRuns, 
     assert len(runs.summaries) == 3
 
 
-def test_stores_gives_no_bound_to_a_client_without_that_flag(runs: MockRuns, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stores_refuses_a_load_that_it_cannot_bound(runs: MockRuns) -> None:
+    """The mock predicts the client's settings, as a study with --launcher does, so their units stay unread."""
     assert runs.study("stores", "batchkv", "--no-trials", "--batch-size", "1k") == 2
-    monkeypatch.setattr(queries, "takes", lambda _, flags: "--in-flight" not in flags)
-    assert runs.study("stores", "batchkv", "--no-trials") == 0 and "in-flight" not in runs.summaries[0]["flags"]
 
 
 def test_an_interrupted_run_leaves_no_password_and_no_earlier_result(tmp_path: Path) -> None:

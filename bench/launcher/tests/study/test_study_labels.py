@@ -162,7 +162,7 @@ def test_a_side_with_one_flag_for_the_load_differs_in_that_flag_alone(other: str
     assert ("batch-size" in with_same_base(sides, [])["A"].label) == added
 
 
-def test_an_older_client_gets_the_bound_of_the_courses_flags() -> None:
+def test_a_commit_that_does_not_bound_the_courses_flags_gets_the_other_sides_bound() -> None:
     flags = {"tasks": "4", "batch-size": "16", "window": "1"}
     probes = {
         name: {"flags": flags | {"in-flight": bound}, "clients": 1, "per_server": []}

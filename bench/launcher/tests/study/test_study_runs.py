@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from bench.launcher.study.engine.outcome import Outcome
+
 CHECKOUT = Path(__file__).resolve().parents[4]
 LAUNCHER = Path(__file__).resolve().parents[1] / "data" / "study_launcher.sh"
 PATIENCE_SECS = 240
@@ -142,3 +144,10 @@ def test_a_finished_study_takes_more_repetitions(studies: Studies) -> None:
     studies.sweep("workload=good", "--repetitions", "4")
     assert studies.rows[:3] == earlier
     assert [row["seed"] for row in studies.rows] == [1, 2, 3, 4]
+
+
+def test_a_failure_without_a_kind_in_an_older_launchers_record_counts_as_failed(tmp_path: Path) -> None:
+    (tmp_path / "run.json").write_text('{"failures": [{"node": "node0", "role": "server", "reason": "ended with exit code 137"}]}')
+    outcome = Outcome.of(1, tmp_path)
+    outcome.require_result()
+    assert outcome.has_failed_server and outcome.judge() == ("FAILED", "node0 ended with exit code 137")

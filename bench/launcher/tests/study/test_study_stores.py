@@ -15,7 +15,7 @@ from bench.launcher.other_stores.known_stores import STORES
 from bench.launcher.study.analysis.description import Mislabelled
 from bench.launcher.study.stores_study import store_forms, store_tables, stores
 from bench.launcher.study.stores_study.store_catalog import Form, find
-from bench.launcher.study.stores_study.store_nodes import prepared
+from bench.launcher.study.stores_study.store_nodes import checked
 from bench.launcher.study.stores_study.store_run import Job, client_words
 from bench.launcher.study.stores_study.store_tables import Row, Run
 from bench.launcher.study.stores_study.stores_page import write
@@ -99,8 +99,8 @@ def test_a_url_names_a_running_store_without_showing_its_password() -> None:
 
 
 def test_each_member_and_the_client_need_a_host() -> None:
-    with pytest.raises(UsageError, match="has 3 host"), prepared(Path(), 3, [Host("a"), Host("b"), Host("c")]):
-        pass
+    with pytest.raises(UsageError, match="has 3 host"):
+        checked(Path(), 3, [Host("a"), Host("b"), Host("c")])
 
 
 def test_a_run_must_have_its_stores_name_and_the_load_of_the_others() -> None:
@@ -144,33 +144,25 @@ def test_a_row_has_the_cpu_time_and_the_form_that_the_run_reports() -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "worker", "server", "limit"),
+    ("bottleneck", "limit"),
     [
-        ("client-cpu", 0.99, 0.4, "its client"),
-        ("machine-cpu", 0.99, 0.8, "its client"),
-        ("machine-cpu", 0.99, None, "its client or the store"),
-        ("machine-cpu", 0.92, 0.99, "its client or the store"),
-        ("server-cpu", 0.5, 0.99, "the store"),
-        ("machine-cpu", 0.5, 0.5, "shared cores"),
-        ("link", 0.99, 0.4, "a link"),
-        ("unknown", 0.2, None, "not known"),
+        ({"kind": "client-cpu", "client_limits": "yes"}, "its client"),
+        ({"kind": "machine-cpu", "client_limits": "yes"}, "its client"),
+        ({"kind": "machine-cpu", "client_limits": "maybe"}, "its client or the store"),
+        ({"kind": "machine-cpu", "client_limits": "no"}, "shared cores"),
+        ({"kind": "server-cpu", "client_limits": "no"}, "the store"),
+        ({"kind": "link", "client_limits": "no"}, "a link"),
+        ({"kind": "unknown", "client_limits": "no"}, "not known"),
+        # A summary before 0.1.3 has only the kind.
+        ({"kind": "client-cpu"}, "its client"),
     ],
 )
-def test_a_row_says_if_its_client_limits_the_store(kind: str, worker: float, server: float | None, limit: str) -> None:
+def test_a_row_says_if_its_client_limits_the_store(bottleneck: dict[str, str], limit: str) -> None:
     redis = row("redis", 1, 2, 3)
     for run in redis.runs[1:]:
-        run.summary.update(bottleneck={"kind": kind}, busiest_worker=worker)
-        run.summary["per_server"][0]["told"] = {"busiest_thread": server}
+        run.summary["bottleneck"] = bottleneck
     assert store_tables.table_row(redis, redis, has_events=False)["limited by"] == limit
     assert len(store_tables.client_notices([redis])) == ("client" in limit)
-
-
-@pytest.mark.parametrize(("cpu_secs", "limit"), [(7, "its client"), (10, "its client or the store")])
-def test_a_stores_process_stands_for_threads_that_it_does_not_report(cpu_secs: int, limit: str) -> None:
-    memcached = row("memcached", 1)
-    nodes = [{"role": "server", "usage": {"process_cpu_secs": cpu_secs, "secs": 10}}]
-    memcached.runs[0].summary.update(bottleneck={"kind": "machine-cpu"}, busiest_worker=0.99, nodes=nodes)
-    assert memcached.limit == limit
 
 
 @pytest.mark.parametrize(

@@ -219,7 +219,8 @@ def test_saved_searches_are_compared_at_their_limits(runs: MockRuns) -> None:
 def test_knee_outlasts_an_overload_but_no_other_fault(rule: str, goes_on: bool, runs: MockRuns) -> None:
     def overload(summary: dict) -> None:
         if "rate" in summary["flags"] and summary["ops_per_sec"] > 8e5:
-            summary |= {"verdict": "INVALID", "reasons": [rule], "findings": [{"rule": rule}, {"rule": "rate-missed"}]}
+            missed = {"rule": "rate-missed", "kind": "doubt", "figure": "offered rate and latency"}
+            summary |= {"verdict": "INVALID", "reasons": [rule], "findings": [{"rule": rule, "kind": "fault"}, missed]}
 
     runs.on_run = overload
     assert runs.study("knee", "--p99", "1s", "--", "--hosts", "mock:1") == (0 if goes_on else 1)
