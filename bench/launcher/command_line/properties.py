@@ -96,7 +96,7 @@ def read(files: list[str], pairs: list[str], locate: Callable[[str], Path]) -> d
     found: dict[str, str] = {}
     for name in files:
         try:
-            filed = parse(text_file.decode_lossy(locate(name).read_bytes()))
+            filed = parse(text_file.read_lossy(locate(name)))
         except (OSError, ValueError) as error:
             raise UsageError(f"-P {name} cannot be read: {error}") from None
         if not filed:

@@ -1,25 +1,31 @@
-"""Reads text files from any editor: with a byte order mark, in UTF-16, with the line ends of any system."""
+"""Reads text files: UTF-8 with or without its byte order mark, or UTF-16 with its mark. Lines may end as on any system."""
 
 from __future__ import annotations
 
 import codecs
-import re
 from pathlib import Path
+
+NOT_TEXT = "it is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8"
 
 
 def read(path: Path) -> str:
     """The file's text, with lines that end with a line feed; raises OSError, or ValueError if it is not text."""
-    content = path.read_bytes()
+    try:
+        return _decode(path.read_bytes(), errors="strict")
+    except UnicodeDecodeError:
+        raise ValueError(NOT_TEXT) from None
+
+
+def read_lossy(path: Path) -> str:
+    """As `read`, for formats that ignore all but ASCII: bytes of other encodings, such as Latin-1, become U+FFFD."""
+    # Files that `cat` has joined keep their marks, and a mark would become part of the following key.
+    return _decode(path.read_bytes(), errors="replace").replace("\ufeff", "")
+
+
+def _decode(content: bytes, errors: str) -> str:
     is_utf_16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = content.decode("utf-16" if is_utf_16 else "utf-8-sig")
+    text = content.decode("utf-16" if is_utf_16 else "utf-8-sig", errors)
+    # ASCII text in UTF-16 without a mark is also valid UTF-8, with a zero beside each character.
+    if "\0" in text:
+        raise ValueError(NOT_TEXT)
     return text.replace("\r\n", "\n").replace("\r", "\n")
-
-
-def decode_lossy(content: bytes) -> str:
-    """As `read`, for formats that ignore all but ASCII: bytes of other encodings become U+FFFD."""
-    # Without a mark, UTF-16 shows in the zero byte of its first character.
-    is_little = content.startswith(codecs.BOM_UTF16_LE) or content[1:2] == b"\0"
-    is_big = content.startswith((codecs.BOM_UTF16_BE, b"\0"))
-    text = content.decode("utf-16-le" if is_little else "utf-16-be" if is_big else "utf-8", errors="replace")
-    # `cat` keeps the mark of each file, and `copy` on Windows appends U+001A.
-    return re.sub("\r\n?", "\n", re.sub("[\ufeff\x1a]", "", text))

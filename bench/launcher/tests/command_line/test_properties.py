@@ -20,7 +20,7 @@ def test_separators_comments_continuations_and_escapes() -> None:
     assert properties.parse(text) == expected
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "latin-1"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "latin-1"])
 def test_a_file_becomes_words_that_repeat_the_run_without_it(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "my workload"
     file.write_bytes("recordcount=1\r\n# café\roperationcount 2 \r\ndb.passwd=secret".encode(encoding))
