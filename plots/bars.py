@@ -61,7 +61,7 @@ def chart(names: Sequence[str], panels: Sequence[Panel], width_inches: float = S
 
 
 def wrapped(name: str, width_inches: float = SIZE_INCHES[0]) -> str:
-    """The name of a bar, in lines that leave room for the bar."""
+    """The name of a bar, in lines that leave space for the bar."""
     characters = int(NAMES_SHARE * width_inches / CHARACTER_INCHES)
     return "\n".join(textwrap.fill(line, characters, break_on_hyphens=False) for line in name.splitlines())
 

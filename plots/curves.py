@@ -189,8 +189,8 @@ def scale_milliseconds(axis: Axis, values: Sequence[float | None]) -> None:
         axis.axes.set_ylim(0, 1.06 * axis.axes.get_ylim()[1])
     else:
         axis.axes.set_yscale("log")
-        has_room = max(known) / min(known) < 100 and len(axis.axes.figure.axes) == 1
-        axis.set_major_locator(LogLocator(subs=(1, 2, 5) if has_room else (1,), numticks=8))
+        fits_more_ticks = max(known) / min(known) < 100 and len(axis.axes.figure.axes) == 1
+        axis.set_major_locator(LogLocator(subs=(1, 2, 5) if fits_more_ticks else (1,), numticks=8))
         axis.set_minor_formatter("")
         axis.axes.set_ylim(min(axis.axes.get_ylim()[0], 0.7 * min(known)), None)
     axis.set_major_formatter(FuncFormatter(lambda value, _: ms_text(value)))

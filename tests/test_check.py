@@ -142,7 +142,7 @@ def test_a_full_disk_ends_the_check_without_a_pass(tmp_path: Path) -> None:
     check = f"./run-study.sh check {tmp_path}/mine.toml --bin-dir {PROGRAMS} --studies {disk}"
     command = ["unshare", "--map-root-user", "--mount", "sh", "-c", f"mount -t tmpfs -o size=70m none {disk} && {check}"]
     done = subprocess.run(command, capture_output=True, text=True, cwd=CHECKOUT, timeout=RUN_SECS_MAX, check=False)
-    assert done.returncode == 2 and "make room there" in done.stderr, done.stdout + done.stderr
+    assert done.returncode == 2 and "free some disk space there" in done.stderr, done.stdout + done.stderr
 
 
 @pytest.mark.deployments

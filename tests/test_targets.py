@@ -199,7 +199,7 @@ def test_the_audit_finds_what_a_failover_has_lost(tmp_path: Path) -> None:
         command = [str(PROGRAMS / "batchkv-client"), *map(str, words)]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as client:
             assert any(line.startswith("measuring") for line in client.stdout)
-            first.members[ports[0]].kill()
+            first.processes[ports[0]].kill()
             said = client.stdout.read()
     assert client.returncode == 1, said
     summary = json.loads((tmp_path / "summary.json").read_text())

@@ -54,8 +54,8 @@ class KnownDelays:
         end = float(last_second["unix_time"])
         # As the client does, this counts an open loop's operations by their start, and a closed loop's by their end.
         moment = 0 if summary["offered"] else 1
-        window = [times for times in store.operations if end - self.secs <= times[moment] < end]
-        return _figures({name: summary["latency_us"][name] / 1e3 for name in PERCENTILES}, window)
+        measured = [times for times in store.operations if end - self.secs <= times[moment] < end]
+        return _figures({name: summary["latency_us"][name] / 1e3 for name in PERCENTILES}, measured)
 
     def _run_redis_benchmark(self, delays: Delays) -> Figures:
         requests = round(self.secs / delays.write)

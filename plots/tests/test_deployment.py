@@ -45,7 +45,7 @@ def summary(servers: int, clients: int, colocated: bool = False, testbed: bool =
 def studied(line: str, nodes: int, directory: Path, summary_of: Callable[[dict], dict]) -> Page:
     """The page of a study whose runs have these summaries, by their flags."""
     typed = arguments.parse([*line.split(), "--repetitions", "1"])
-    definition = presets.definition(typed, presets.Room(2, nodes, cuts=False))
+    definition = presets.definition(typed, presets.Capacity(2, nodes, cuts=False))
     tables = presets.PRESETS[typed.command].report_tables
     folder = StudyDir(directory, "study", definition, lambda rows: [table.to_json() for table in tables(definition, rows)])
     for run in definition.runs():
@@ -233,7 +233,7 @@ def test_scripts_find_the_scaled_columns_that_readers_never_see(has_projection: 
     run = summary(4, 4, testbed=True) | ({} if has_projection else {"projection": None})
     tables = []
     for kind in ("record", "course"):
-        definition = presets.definition(arguments.parse([kind]), presets.Room(2, 8, cuts=False))
+        definition = presets.definition(arguments.parse([kind]), presets.Capacity(2, 8, cuts=False))
         rows = [{"part": part, "point": point, "verdict": "VALID", "summary": run} for part, point in definition.points]
         tables += presets.PRESETS[kind].report_tables(definition, rows)
     step, peak, node, split, *_ = (dict(zip(each["columns"], each["rows"][0])) for each in (table.to_json() for table in tables))
@@ -253,7 +253,7 @@ def test_the_offered_rate_is_that_of_all_clients(tmp_path: Path, monkeypatch: py
 def test_a_study_names_its_stores_and_its_nodes(tmp_path: Path) -> None:
     names = {"ex/store.toml": "go-map", "a.toml": "twin", "b.toml": "twin"}
     definition = presets.definition(
-        arguments.parse(["sweep", "tasks=1", "--repetitions=1"]), presets.Room(2, 0, cuts=False)
+        arguments.parse(["sweep", "tasks=1", "--repetitions=1"]), presets.Capacity(2, 0, cuts=False)
     )
     folder = StudyDir(tmp_path, "sweep", replace(definition, parts={"grid": {"store": list(names)}}))
     for run in folder.pending(retry_failed=False):

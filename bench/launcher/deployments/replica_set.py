@@ -25,7 +25,7 @@ OTHERS_SECS = 0.2
 # An event that names a role waits this long for an election.
 ELECTION_SECS = 5
 # The clients find a member by the same write.
-PROBE = ("SET", "batchkv-member", "1")
+TEST_WRITE = ("SET", "batchkv-member", "1")
 NO_ROLES = "name the member by its number, or answer INFO replication with role:master at the leader"
 Answer = TypeVar("Answer")
 
@@ -103,7 +103,7 @@ class ReplicaSet(Members):
         """The members that acknowledge a write. etcd's terms make that question needless."""
         if self.protocol == "etcd":
             return []
-        acknowledged = _ask_all(members, lambda member: _redis_reply(self.hosts[member], *PROBE) == "+OK", bool)
+        acknowledged = _ask_all(members, lambda member: _redis_reply(self.hosts[member], *TEST_WRITE) == "+OK", bool)
         return [member for member in acknowledged if acknowledged[member]]
 
     def _fault(self) -> str | None:

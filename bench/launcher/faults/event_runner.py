@@ -48,10 +48,10 @@ class Links(Protocol):
         """Extends the cuts and limits to the ports of a server that has just started."""
 
     def not_seen_cut(self, links: Collection[Link]) -> list[Link]:
-        """The links on which no packet was seen to be dropped. Probes idle links."""
+        """The links on which no packet was seen to be dropped. Sends a test packet over idle links."""
 
     def is_seen_slow(self, server: int) -> bool:
-        """Whether a packet went through the server's limit. Probes an idle link."""
+        """Whether a packet went through the server's limit. Sends a test packet over an idle link."""
 
     def is_seen_healed(self) -> bool:
         """Whether the kernels list no cut and no limit."""

@@ -41,7 +41,7 @@ TESTBED_QUEUE = ("handle", "2:", "bfifo", "limit", "690kb")
 # Tells the token bucket of `slow` from any other root qdisc.
 HANDLE = "510e:"
 # No program listens on this UDP port.
-PROBE_PORT = 9
+TEST_PACKET_PORT = 9
 
 
 def bucket(bytes_per_sec: int, place: tuple[str, ...] = ("root",)) -> tuple[str, ...]:
@@ -154,14 +154,14 @@ class Isolation:
 
     def not_seen_cut(self, links: Collection[tuple[int, int]]) -> list[tuple[int, int]]:
         """Sends a datagram over each link, and returns the links whose receivers got one."""
-        before = {receiver: self._probes_received(receiver) for receiver in {receiver for _, receiver in links}}
+        before = {receiver: self._test_packets_received(receiver) for receiver in {receiver for _, receiver in links}}
         for node in {sender for sender, _ in links}:
-            self._probe(node, (self.address(receiver) for sender, receiver in links if sender == node))
-        reached = {receiver for receiver, count in before.items() if self._probes_received(receiver) != count}
+            self._send_test_packets(node, (self.address(receiver) for sender, receiver in links if sender == node))
+        reached = {receiver for receiver, count in before.items() if self._test_packets_received(receiver) != count}
         return [link for link in links if link[1] in reached]
 
     def is_seen_slow(self, server: int) -> bool:
-        self._probe(server, [f"{self._net}.1"])
+        self._send_test_packets(server, [f"{self._net}.1"])
         return has_sent(self._bucket(server))
 
     def is_seen_healed(self) -> bool:
@@ -173,11 +173,11 @@ class Isolation:
         shown = self.root_shell.do("tc", "-n", self._names[node], "-s", "qdisc", "show", "dev", "eth0")
         return shown.partition(f"tbf {HANDLE} ")[2]
 
-    def _probe(self, sender: int, addresses: Iterable[str]) -> None:
-        sends = (f"echo >/dev/udp/{address}/{PROBE_PORT}" for address in addresses)
+    def _send_test_packets(self, sender: int, addresses: Iterable[str]) -> None:
+        sends = (f"echo >/dev/udp/{address}/{TEST_PACKET_PORT}" for address in addresses)
         self.root_shell.do(*self.wrapper(sender), "bash", "-c", " && ".join(sends))
 
-    def _probes_received(self, node: int) -> str:
+    def _test_packets_received(self, node: int) -> str:
         """The kernel's count of datagrams to ports without a listener."""
         return self.root_shell.do(*self.wrapper(node), "awk", "/^Udp: [0-9]/ { print $3 }", "/proc/net/snmp")
 

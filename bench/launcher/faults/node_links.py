@@ -28,8 +28,8 @@ from bench.launcher.faults.root_shell import RootShell
 from bench.launcher.machines import scripts
 from bench.launcher.machines.shell import Shell, on_all
 
-# A probe only has to send its first packet.
-PROBE_SECS = 0.05
+# A test connection only has to send its first packet.
+TEST_PACKET_SECS = 0.05
 
 
 def check(shells: list[Shell]) -> None:
@@ -93,9 +93,9 @@ class Interface:
         rules = self.root_shell.do(self._iptables, "-w", "-v", "-S", self._name)
         return [int(packets) for packets in re.findall(r" -c (\d+) \d+", rules)]
 
-    def probe(self, protocol: str, address: str, port: int) -> None:
+    def send_test_packet(self, protocol: str, address: str, port: int) -> None:
         """Sends one packet, so that counters rise on an idle link too."""
-        self.root_shell.try_to("timeout", str(PROBE_SECS), "bash", "-c", f"echo >/dev/{protocol}/{address}/{port}")
+        self.root_shell.try_to("timeout", str(TEST_PACKET_SECS), "bash", "-c", f"echo >/dev/{protocol}/{address}/{port}")
 
     def prepare_limit(self) -> None:
         """Creates the token bucket, which gets no packets yet. Raises a UsageError if the node cannot have one."""
@@ -206,13 +206,13 @@ class NodeLinks:
             and not any(flow in counted or replace(flow, is_reply=False) in counted for flow in flows)
         }
         for flow in {replace(flow, is_reply=False) for flow in unseen.values()}:
-            self._interfaces[flow.dialer].probe("tcp", flow.listener, flow.port)
+            self._interfaces[flow.dialer].send_test_packet("tcp", flow.listener, flow.port)
         return list(unseen)
 
     def is_seen_slow(self, server: int) -> bool:
         own = self._connections.addresses[server]
         other = next((address for address in self._connections.addresses if address != own), own)
-        self._interface(server).probe("udp", other, self._connections.client_ports[server])
+        self._interface(server).send_test_packet("udp", other, self._connections.client_ports[server])
         return self._interface(server).has_limited()
 
     def is_seen_healed(self) -> bool:

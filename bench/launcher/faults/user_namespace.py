@@ -16,8 +16,8 @@ ENTER = (
     'ip link set lo up && exec "$@"'
 )
 # Each of these steps is forbidden in some containers, or needs a module of the kernel.
-TRIAL = (
-    "ip netns add trial && ip link add type bridge && ip link add type veth && ip netns exec trial tc qdisc >/dev/null"
+PERMISSION_CHECK = (
+    "ip netns add check && ip link add type bridge && ip link add type veth && ip netns exec check tc qdisc >/dev/null"
 )
 
 
@@ -35,7 +35,7 @@ def obstacle() -> str | None:
 
 def _refusal() -> str | None:
     try:
-        done = subprocess.run(_inside(["sh", "-c", TRIAL]), capture_output=True, text=True, check=False)
+        done = subprocess.run(_inside(["sh", "-c", PERMISSION_CHECK]), capture_output=True, text=True, check=False)
     except OSError as error:
         return f"unshare: {error.strerror}"
     if done.returncode == 0:

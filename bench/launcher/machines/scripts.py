@@ -41,7 +41,7 @@ SUSPEND_SECS = 10
 # How long a program may take to end after SIGTERM, before SIGKILL. The waits in bench/driver/src/run/interruption.rs must be shorter.
 KILL_AFTER_SECS = 15
 # A port that is silent for this long counts as free. WSL2's mirrored network and some firewalls never refuse a connection.
-PROBE_SECS = 1
+PORT_CHECK_SECS = 1
 # The interval at which a node tests a study's connection.
 HEARTBEAT_SECS = 1
 # The exit code of `timeout` at its limit.
@@ -219,11 +219,11 @@ def free_port(address: str, ports: list[int]) -> str:
     candidates = " ".join(str(port) for port in ports)
     return _script(f"""\
   for port in {candidates}; do
-    said=$(BASH_ENV= timeout {PROBE_SECS} bash --norc -c "exec 3<>/dev/tcp/{address}/$port" </dev/null 2>&1)
+    said=$(BASH_ENV= timeout {PORT_CHECK_SECS} bash --norc -c "exec 3<>/dev/tcp/{address}/$port" </dev/null 2>&1)
     case $? in
       0) ;;
       1 | {TIMED_OUT}) printf '\\n{ANSWER} port %s\\n' "$port"; exit 0 ;;
-      *) echo "cannot probe port $port: $said" >&2; exit 1 ;;
+      *) echo "cannot check port $port: $said" >&2; exit 1 ;;
     esac
   done""")
 

@@ -50,7 +50,7 @@ def check_logs(logs: Path) -> None:
     if free_mib < FREE_MIB_MIN:
         raise LaunchError(
             f"--logs {logs}: only {free_mib} MiB are free at {place}, and a run needs "
-            f"{FREE_MIB_MIN}: make room there"
+            f"{FREE_MIB_MIN}: free some disk space there"
         )
     _check_latest(logs)
 

@@ -194,7 +194,7 @@ def failures_of(record: Record, role: str) -> list[NodeFailed]:
 def without_consequences(record: Record) -> list[LaunchError]:
     """The failures to show. It omits a client's if a failed server or bridge, a broken contract or the verdict explains it.
 
-    A failed server also explains a failed bridge. A broken contract is always shown, because its probe may have ended the server.
+    A failed server also explains a failed bridge. A broken contract is always shown, because its case may have ended the server.
     """
     clients = failures_of(record, "client")
     servers = failures_of(record, "server")

@@ -14,12 +14,14 @@ from plots.summary import Summary
 SETTINGS = ("tasks", "batch-size")
 # This flag asks for the standard job. A flag for its tasks would replace those of a testbed.
 STANDARD_BATCHES = ("--batch-size", client_defaults.STANDARD_JOB["batch-size"])
-# Sets the batches of the default load, in place of the client's own trial of the store.
+# Sets the batches of the default load, in place of the client's own calibration of the store.
 BATCH_SIZE_FLAG = "--default-batch-size"
-# Appended to a run's flags, these make it a probe: a short run that shows which load its store needs.
+# Appended to a run's flags, these make it a pilot run: a short run that shows which load its store needs.
 # Its window is longer than DRAIN_SECS_MAX, because a store may answer all first batches only then.
-PROBE = ("--secs", "3", "--warmup-secs", "0")
-# A store that answers a load within this time keeps it. The client's own trial has the same rule.
+PILOT_FLAGS = ("--secs", "3", "--warmup-secs", "0")
+# Begins the names of the pilot runs' directories. A resumed study finds its runs by these names.
+PILOT_DIRECTORY = "probe"
+# A store that answers a load within this time keeps it. The client's own calibration has the same rule.
 DRAIN_SECS_MAX = 2
 
 

@@ -105,19 +105,19 @@ def loads(subject: Subject) -> list[Load]:
 def _of_minority(subject: Subject) -> list[Load]:
     if not subject.minority:
         return [Load(name, "", 0, obstacle="two members have no minority") for name in ("pause", "cut", "kill")]
-    turns = _turns(subject)
-    pauses, pause_secs = _in_turn([[f"pause {it} {PAUSE_SECS}s" for it in turn] for turn in turns], PAUSE_SECS)
-    # The leader may change between two turns by number, so that none of them meets it. One more turn makes that rare.
-    cut_turns = [*turns, turns[0]]
-    cuts, cut_secs = _in_turn([[f"cut {','.join(turn)}|rest {CUT_SECS}s"] for turn in cut_turns], CUT_SECS)
+    minorities = _minorities(subject)
+    pauses, pause_secs = _in_phases([[f"pause {it} {PAUSE_SECS}s" for it in minority] for minority in minorities], PAUSE_SECS)
+    # The leader may change between two phases, so that no member named by its number is the leader. One more phase makes that rare.
+    cut_minorities = [*minorities, minorities[0]]
+    cuts, cut_secs = _in_phases([[f"cut {','.join(minority)}|rest {CUT_SECS}s"] for minority in cut_minorities], CUT_SECS)
     return [
         Load("pause", WITH_DELETES if subject.has_deletes else UNDER_FAULTS, pause_secs, pauses),
         Load("cut", UNDER_FAULTS, cut_secs, cuts, subject.cut_obstacle),
-        _kill_minority(subject, turns),
+        _kill_minority(subject, minorities),
     ]
 
 
-def _turns(subject: Subject) -> list[list[str]]:
+def _minorities(subject: Subject) -> list[list[str]]:
     """The minorities that are disturbed one after the other. Together they have the leader and a follower."""
     if subject.tells_roles:
         return [["leader", "follower"][: subject.minority], ["follower"]]
@@ -126,22 +126,22 @@ def _turns(subject: Subject) -> list[list[str]]:
     return [[str((first + place) % subject.members) for place in range(size)] for first in firsts]
 
 
-def _in_turn(turns: list[list[str]], lasting_secs: int, delay_secs: int = 0) -> tuple[tuple[str, ...], int]:
+def _in_phases(phases: list[list[str]], lasting_secs: int, delay_secs: int = 0) -> tuple[tuple[str, ...], int]:
     """The events with their times, and the length of their window."""
     period = lasting_secs + GAP_SECS
     first = QUIET_SECS + delay_secs
-    events = [f"{first + number * period}s {what}" for number, turn in enumerate(turns) for what in turn]
-    return tuple(events), QUIET_SECS + len(turns) * period
+    events = [f"{first + number * period}s {what}" for number, phase in enumerate(phases) for what in phase]
+    return tuple(events), QUIET_SECS + len(phases) * period
 
 
-def _kill_minority(subject: Subject, turns: list[list[str]]) -> Load:
+def _kill_minority(subject: Subject, minorities: list[list[str]]) -> Load:
     """A member that has lost its state must stay down: it might vote twice, or against a write that it has confirmed."""
     if not subject.is_durable:
-        events, secs = _in_turn([[f"kill {target}" for target in turns[0]]], PAUSE_SECS)
+        events, secs = _in_phases([[f"kill {target}" for target in minorities[0]]], PAUSE_SECS)
         remark = "" if subject.tells_roles else "the members tell no roles, so the leader may have been spared"
         return Load("kill", UNDER_FAULTS, secs, events, remark=remark)
-    kills, secs = _in_turn([[f"kill {target}" for target in turn] for turn in turns], PAUSE_SECS)
-    restarts, _ = _in_turn([["restart"] * len(turn) for turn in turns], PAUSE_SECS, delay_secs=PAUSE_SECS)
+    kills, secs = _in_phases([[f"kill {target}" for target in minority] for minority in minorities], PAUSE_SECS)
+    restarts, _ = _in_phases([["restart"] * len(minority) for minority in minorities], PAUSE_SECS, delay_secs=PAUSE_SECS)
     return Load("kill", UNDER_FAULTS, secs, (*kills, *restarts))
 
 
@@ -149,8 +149,8 @@ def _kill_all(name: str, flags: str, members: int, obstacle: str | None) -> Load
     """Twice, because a store may damage its files only while it recovers."""
     period = 4 if members == 1 else 9
     events = [
-        f"{QUIET_SECS + turn * period + later}s {action} {member}"
-        for turn in range(2)
+        f"{QUIET_SECS + phase * period + later}s {action} {member}"
+        for phase in range(2)
         for later, action in enumerate(("kill", "restart"))
         for member in range(members)
     ]

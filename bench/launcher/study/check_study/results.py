@@ -112,8 +112,8 @@ def through_bridge(result: Result, outcome: Outcome, complaints: str) -> Result:
     is_fullness_unclear = not is_full and any(map(_may_mean_full, replies))
     has_operation_failures = summary.get("has_error_replies") or summary.get("has_hang_ups") or is_fullness_unclear
     breach = outcome.failure(CONTRACT)
-    has_probe_failures = breach is not None and not _is_refusal(breach["message"], has_members=False)
-    if result.status == BUG or has_probe_failures or (has_operation_failures and not is_full):
+    has_contract_failures = breach is not None and not _is_refusal(breach["message"], has_members=False)
+    if result.status == BUG or has_contract_failures or (has_operation_failures and not is_full):
         lines = [result.text]
         if _leaves_server_down(summary.get("events", ())):
             lines.append(SERVER_IS_DOWN)

@@ -74,7 +74,7 @@ class Compare(Series):
     # Before --, this flag is only for the sides that are no commits.
     run_flags_read = ()
     has_quoted_operands = True
-    dry_run_note = "The probes do not count. If they show unequal loads, the later runs get flags that even them."
+    dry_run_note = "The pilot runs do not count. If they show unequal loads, the later runs get flags that even them."
 
     @classmethod
     def split(cls, argv: list[str]) -> tuple[dict[str, Any], list[str], list[str]]:
@@ -138,7 +138,7 @@ class Compare(Series):
     def _request(self, each: Side, name: str, seed: int) -> Request:
         return each.request(name, self.flags, {**self.defaults, "seed": str(seed)})
 
-    def _probes(self, of: dict[str, Side], directory: str) -> list[Request]:
+    def _pilot_requests(self, of: dict[str, Side], directory: str) -> list[Request]:
         requests = [self._request(each, f"{directory}/{name}", 0) for name, each in of.items()]
         return [replace(request, build_secs=BUILD_SECS if request.commit_launcher else 0) for request in requests]
 
@@ -149,7 +149,7 @@ class Compare(Series):
 
     def planned(self) -> list[Request]:
         rounds = [request for number in range(1, self._rounds + 1) for request in self._round(number)]
-        return [*self._probes(self._sides, "probe"), *rounds]
+        return [*self._pilot_requests(self._sides, default_load.PILOT_DIRECTORY), *rounds]
 
     def duration(self, planned: list[Request]) -> str:
         return super().duration([*planned[:2], *planned[2::2]] if self._is_interleaved else planned)
@@ -160,56 +160,56 @@ class Compare(Series):
         super().check(planned[:2])
 
     def measure(self) -> None:
-        probes = self._probe(self._sides, "probe")
-        if load := sides.common_load(self._sides, self.flags, probes):
+        pilots = self._run_pilots(self._sides, default_load.PILOT_DIRECTORY)
+        if load := sides.common_load(self._sides, self.flags, pilots):
             say(f"the sides' default loads differ, or are reduced, so both get {shlex.join(load)}")
             self.flags += load
-            probes = self._probe(self._sides, "probe-load")
-        self._bound_load(probes)
-        self._sides = {name: sides.with_pinned_batches(each, probes[name]) for name, each in self._sides.items()}
-        for name, summary in probes.items() if self._is_interleaved else ():
+            pilots = self._run_pilots(self._sides, f"{default_load.PILOT_DIRECTORY}-load")
+        self._bound_load(pilots)
+        self._sides = {name: sides.with_pinned_batches(each, pilots[name]) for name, each in self._sides.items()}
+        for name, summary in pilots.items() if self._is_interleaved else ():
             interleaved.check_settings(name, description.describe(summary))
         for number in range(1, self._rounds + 1):
             measure_round = self._measure_together if self._is_interleaved else self._measure_in_turns
-            measure_round(number, probes)
+            measure_round(number, pilots)
 
-    def _probe(self, of: dict[str, Side], directory: str) -> dict[str, Summary]:
+    def _run_pilots(self, of: dict[str, Side], directory: str) -> dict[str, Summary]:
         """A run of each side that does not count. It builds a commit, and finds wrong labels early."""
-        summaries = dict(zip(of, map(self.run, self._probes(of, directory))))
+        summaries = dict(zip(of, map(self.run, self._pilot_requests(of, directory))))
         sides.check(of, summaries, self.flags)
         return summaries
 
-    def _bound_load(self, probes: dict[str, Summary]) -> None:
-        bounded = sides.with_equal_load(self._sides, self.flags, probes)
+    def _bound_load(self, pilots: dict[str, Summary]) -> None:
+        bounded = sides.with_equal_load(self._sides, self.flags, pilots)
         if bounded is None:
             return
         try:
-            self._probe(bounded, "probe-in-flight")
+            self._run_pilots(bounded, f"{default_load.PILOT_DIRECTORY}-in-flight")
         except (PortInUse, SshFailed):
             raise
         except LaunchError as error:
             say(f"the load cannot be made equal: {error}")
             return
-        operations = int(bounded["A"].bound[-1]) * probes["A"]["clients"]
+        operations = int(bounded["A"].bound[-1]) * pilots["A"]["clients"]
         say(f"the sides would have unequal loads, so --in-flight bounds each side to {operations} operations")
         self._sides = bounded
 
-    def _run_with_load_of(self, request: Request, probe: Summary) -> Summary:
+    def _run_with_load_of(self, request: Request, pilot: Summary) -> Summary:
         """A store near the limit of speed may get a reduced load in a later run only. That run is repeated."""
         summary = self.run(request)
-        if not default_load.is_reduced_for_speed(summary) or default_load.is_reduced_for_speed(probe):
+        if not default_load.is_reduced_for_speed(summary) or default_load.is_reduced_for_speed(pilot):
             return summary
-        words = [*request.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(probe))]
+        words = [*request.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(pilot))]
         return self.run(replace(request, name=f"{request.name}-usual-load", words=words))
 
-    def _keep(self, run: str, summary: Summary, probes: dict[str, Summary]) -> None:
-        sides.check_unchanged(run[-1], probes[run[-1]], run, summary)
+    def _keep(self, run: str, summary: Summary, pilots: dict[str, Summary]) -> None:
+        sides.check_unchanged(run[-1], pilots[run[-1]], run, summary)
         self._runs[run] = summary
 
-    def _measure_in_turns(self, number: int, probes: dict[str, Summary]) -> None:
+    def _measure_in_turns(self, number: int, pilots: dict[str, Summary]) -> None:
         for request in self._round(number):
-            summary = self._run_with_load_of(request, probes[request.name[-1]])
-            self._keep(request.name, summary, probes)
+            summary = self._run_with_load_of(request, pilots[request.name[-1]])
+            self._keep(request.name, summary, pilots)
             doubted = caveats.doubted([summary])
             say(
                 f"round {number} of {self._rounds}  {request.name[-1]} {summary['ops_per_sec']:>14,.0f} ops/s  "
@@ -217,11 +217,11 @@ class Compare(Series):
                 f"{summary['in_progress_mean']:,.0f} in flight" + (f"  in doubt: {doubted}" if doubted else "")
             )
 
-    def _measure_together(self, number: int, probes: dict[str, Summary]) -> None:
+    def _measure_together(self, number: int, pilots: dict[str, Summary]) -> None:
         requests = self._round(number)
         summaries = self.run_together(requests, lambda jobs: interleaved.run_round(number, dict(zip("AB", jobs))))
         for request, summary in zip(requests, summaries):
-            self._keep(request.name, summary, probes)
+            self._keep(request.name, summary, pilots)
         say(f"round {number} of {self._rounds}  B / A {interleaved.ratios(summaries)[0]:.3f}")
 
     def sum_up(self) -> int:

@@ -143,7 +143,7 @@ def with_same_base(sides: dict[str, Side], common: list[str]) -> dict[str, Side]
     return sides
 
 
-def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary]) -> list[str]:
+def common_load(sides: dict[str, Side], common: list[str], pilots: dict[str, Summary]) -> list[str]:
     """The flags for one load, if the sides' clients chose different ones or may do so later; else none.
 
     It is the larger load, which keeps both sides busy. If a load is reduced, the sides get its operations in flight.
@@ -151,40 +151,40 @@ def common_load(sides: dict[str, Side], common: list[str], probes: dict[str, Sum
     """
     is_open = all(default_load.applies([*each.words, *common]) for each in sides.values())
     is_labelled = (LOAD | INDIRECT) & {*description.differing(sides["A"].label, sides["B"].label)}
-    is_bounded = all({"in-flight", "rate"} & run["flags"].keys() for run in probes.values())
+    is_bounded = all({"in-flight", "rate"} & run["flags"].keys() for run in pilots.values())
     if not is_open or is_bounded:
         return []
     if is_labelled:  # the tasks differ on purpose
-        sizes = [default_load.batch_size(run) for run in probes.values() if default_load.is_reduced_for_speed(run)]
+        sizes = [default_load.batch_size(run) for run in pilots.values() if default_load.is_reduced_for_speed(run)]
         return [default_load.BATCH_SIZE_FLAG, str(min(sizes))] if sizes else []
-    if reduced := [run for run in probes.values() if default_load.is_reduced(run)]:
-        tasks = max(int(run["flags"]["tasks"]) for run in probes.values())
-        size = default_load.spread(min(map(default_load.operations, reduced)), tasks, probes.values())
+    if reduced := [run for run in pilots.values() if default_load.is_reduced(run)]:
+        tasks = max(int(run["flags"]["tasks"]) for run in pilots.values())
+        size = default_load.spread(min(map(default_load.operations, reduced)), tasks, pilots.values())
         return ["--tasks", str(tasks), "--batch-size", str(size)]
-    if default_load.flags_of(probes["A"]) == default_load.flags_of(probes["B"]):
+    if default_load.flags_of(pilots["A"]) == default_load.flags_of(pilots["B"]):
         return []
-    return default_load.flags_of(max(probes.values(), key=default_load.operations))
+    return default_load.flags_of(max(pilots.values(), key=default_load.operations))
 
 
-def with_pinned_batches(side: Side, probe: Summary) -> Side:
-    """A side whose store is slow keeps its probe's batch size. Each run would else choose its own."""
-    if not default_load.is_reduced_for_speed(probe):
+def with_pinned_batches(side: Side, pilot: Summary) -> Side:
+    """A side whose store is slow keeps its pilot run's batch size. Each run would else choose its own."""
+    if not default_load.is_reduced_for_speed(pilot):
         return side
-    return replace(side, words=[*side.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(probe))])
+    return replace(side, words=[*side.words, default_load.BATCH_SIZE_FLAG, str(default_load.batch_size(pilot))])
 
 
-def with_equal_load(sides: dict[str, Side], common: list[str], probes: dict[str, Summary]) -> dict[str, Side] | None:
+def with_equal_load(sides: dict[str, Side], common: list[str], pilots: dict[str, Summary]) -> dict[str, Side] | None:
     """Both sides with the same --in-flight, if their servers or clients would multiply the load differently."""
-    a, b = map(description.describe, probes.values())
+    a, b = map(description.describe, pilots.values())
     differences = {*description.differing(a, b), *description.differing(sides["A"].label, sides["B"].label)}
     are_both_bounded = "none" not in (a["in-flight"], b["in-flight"])
-    if load_is_labelled(sides, probes) or are_both_bounded or not {*MULTIPLIERS, "in-flight"} & differences:
+    if load_is_labelled(sides, pilots) or are_both_bounded or not {*MULTIPLIERS, "in-flight"} & differences:
         return None
     factors = ("clients", "tasks", "batch-size", "window")
     operations = min(math.prod(int(settings[name]) for name in factors) for settings in (a, b))
     bounded = {}
     for name, each in sides.items():
-        share = max(1, operations // probes[name]["clients"])
-        load = default_load.pinned([*each.words, *common], probes[name])
+        share = max(1, operations // pilots[name]["clients"])
+        load = default_load.pinned([*each.words, *common], pilots[name])
         bounded[name] = replace(each, bound=(*load, "--in-flight", str(share)))
     return bounded

@@ -28,9 +28,9 @@ WATCHDOG = ("sh", "-c", "kill -CONT $(cat)")
 class ProcessTree:
     """A process and its descendants, also those in sessions of their own."""
 
-    def __init__(self, on_member: ProcessHook) -> None:
+    def __init__(self, on_process: ProcessHook) -> None:
         self.root: int | None = None
-        self._on_member = on_member
+        self._on_process = on_process
         # For each process of the machine, whether it belongs to the tree.
         self._known: dict[int, bool] = {}
 
@@ -57,11 +57,11 @@ class ProcessTree:
         if pid not in self._known:
             self._known[pid] = pid == self.root or (pid > 0 and self._has(_parent(pid)))
             if self._known[pid]:
-                self._on_member(pid)
+                self._on_process(pid)
         return self._known[pid]
 
     def _send(self, number: int) -> None:
-        for pid in [pid for pid, is_member in self._known.items() if is_member]:
+        for pid in [pid for pid, is_in_tree in self._known.items() if is_in_tree]:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
 
@@ -69,8 +69,8 @@ class ProcessTree:
 def run(jobs: Sequence[Callable[[ProcessHook], T]]) -> tuple[list[T], float]:
     """The results of jobs that each start a process, pass it to the hook, and wait for it. Also the longest delay of a switch."""
     # The watchdog ends first, so no thread is awaited while its job is suspended.
-    with ThreadPoolExecutor(len(jobs)) as threads, _watchdog() as on_member:
-        trees = [ProcessTree(on_member) for _ in jobs]
+    with ThreadPoolExecutor(len(jobs)) as threads, _watchdog() as on_process:
+        trees = [ProcessTree(on_process) for _ in jobs]
         futures = [threads.submit(job, tree.begin) for job, tree in zip(jobs, trees)]
         try:
             delay_secs = _switch(trees, lambda: all(future.done() for future in futures))

@@ -35,7 +35,7 @@ def with_testbed(typed: Arguments) -> Arguments:
     return replace(typed, launcher_args=[*typed.launcher_args, *RECORD_TESTBED])
 
 
-def find_room(typed: Arguments) -> presets.Room:
+def find_capacity(typed: Arguments) -> presets.Capacity:
     """The machines that the study can use."""
     config, cores = parse_launcher_args(typed.launcher_args), len(os.sched_getaffinity(0))
     # The commands of a sweep do not depend on the nodes, so they can be printed before the hosts file exists.
@@ -43,8 +43,8 @@ def find_room(typed: Arguments) -> presets.Room:
     hosts = [] if is_unknown or config.kubernetes or typed.command == "kubernetes" else find_hosts(config)
     cuts = typed.command != "faults" or bool(hosts) or can_cut_here(config)
     if testbed := config.testbed:
-        return presets.Room(cores, testbed.nodes, cuts, config.colocate, testbed.tasks)
-    return presets.Room(cores, len(hosts), cuts, config.colocate)
+        return presets.Capacity(cores, testbed.nodes, cuts, config.colocate, testbed.tasks)
+    return presets.Capacity(cores, len(hosts), cuts, config.colocate)
 
 
 def can_cut_here(config: Config) -> bool:

@@ -53,19 +53,19 @@ class Grid(Study):
         typed = available_nodes.with_testbed(typed) if typed.command == "record" else typed
         self.options = replace(typed, pause=presets.given(typed.pause, PAUSE_SECS))
         self._preset = presets.PRESETS[typed.command]
-        machines = available_nodes.find_room(typed)
+        capacity = available_nodes.find_capacity(typed)
         name = typed.name or typed.command + ("-quick" if typed.quick else "")
-        self._define = partial(presets.definition, typed, machines, **kept_choices(typed.studies / name))
+        self._define = partial(presets.definition, typed, capacity, **kept_choices(typed.studies / name))
         self._definition = definition = self._define()
         fits_batch_size = self._preset.fits_batch_size and "batch-size" not in typed.axes
         self._sizing_points = other_stores.points_with_default_load(definition) if fits_batch_size else []
         if self._sizing_points:
             self.dry_run_note = "Short runs come first. If they find a store slow, all runs get a smaller --batch-size."
         # By load group: the short run with the smallest batches, if any had a result.
-        self._probed_loads: dict[str, Summary | None] = {}
+        self._pilot_loads: dict[str, Summary | None] = {}
         labels.check_points(definition)
         if definition.left_out:
-            complain(available_nodes.left_out_notice(definition, machines.nodes))
+            complain(available_nodes.left_out_notice(definition, capacity.nodes))
         self._runs = definition.runs()
         if typed.dry_run:
             return
@@ -119,7 +119,7 @@ class Grid(Study):
         requests = other_stores.requests_max(self._definition) if self._sizing_points else 0
         if not requests:
             return
-        summaries = self._probe_all(self._sizing_points, "batches")
+        summaries = self._run_pilots(self._sizing_points, "batches")
         if not summaries:
             raise LaunchError("the study needs a short run for its batch size, unless you give the axis batch-size")
         size = min(default_load.fitted_batch_size(each, requests, presets.LOAD_BATCH_SIZE) for each in summaries)
@@ -162,7 +162,7 @@ class Grid(Study):
     def _run_with_equal_load(self, run: Run) -> tuple[Request, Outcome]:
         """Executes a run. All runs that differ only in their store or repetition get the same default batch size."""
         request = self._request(run)
-        first = other_stores.earlier_load(run, self._folder.rows) or self._probe_group(run)
+        first = other_stores.earlier_load(run, self._folder.rows) or self._pilot_load_of_group(run)
         if first is None or not default_load.is_reduced_for_speed(first):
             outcome = self.runner.run(self._folder.path, request)
             if first is None or not default_load.is_reduced_for_speed(outcome.summary or {}):
@@ -173,25 +173,25 @@ class Grid(Study):
         request = replace(request, words=words)
         return request, self.runner.run(self._folder.path, request)
 
-    def _probe_group(self, run: Run) -> Summary | None:
-        """Probes each store of a run's load group that may be slow, once. Returns the run with the smallest batches."""
+    def _pilot_load_of_group(self, run: Run) -> Summary | None:
+        """Makes one pilot run for each store of a run's load group that may be slow. Returns the run with the smallest batches."""
         group = other_stores.load_group(run)
-        if group in self._probed_loads:
-            return self._probed_loads[group]
-        summaries = self._probe_all(other_stores.probed_stores(self._definition, run), str(run.order))
-        self._probed_loads[group] = smallest = min(summaries, key=default_load.batch_size, default=None)
+        if group in self._pilot_loads:
+            return self._pilot_loads[group]
+        summaries = self._run_pilots(other_stores.pilot_points(self._definition, run), str(run.order))
+        self._pilot_loads[group] = smallest = min(summaries, key=default_load.batch_size, default=None)
         if smallest and default_load.is_reduced_for_speed(smallest):
             size = default_load.batch_size(smallest)
             self.runner.progress.say(f"a store is slow, so all stores get batches of {size:,} at this point")
         return smallest
 
-    def _probe_all(self, points: list[Run], name: str) -> list[Summary]:
+    def _run_pilots(self, points: list[Run], name: str) -> list[Summary]:
         """Makes a short run that does not count at each point. Returns the results, and explains each missing one."""
         summaries = []
         for number, run in enumerate(points):
-            words = [*without_flags(self._definition.words(run), ["--event"]), *default_load.PROBE]
+            words = [*without_flags(self._definition.words(run), ["--event"]), *default_load.PILOT_FLAGS]
             point = point_texts.describe(run.point)
-            request = Request(f"probes/{name}-{number}", words, f"load of {point}")
+            request = Request(f"{default_load.PILOT_DIRECTORY}s/{name}-{number}", words, f"load of {point}")
             self.runner.progress.add(1)
             outcome = self.runner.run(self._folder.path, request)
             outcome.require_result()

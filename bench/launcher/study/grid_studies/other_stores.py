@@ -81,7 +81,7 @@ def load_group(run: Run) -> str:
     return key(run.part, {axis: value for axis, value in run.point.items() if axis not in STORE_AXES}, 0)
 
 
-def probed_stores(study: Definition, run: Run) -> list[Run]:
+def pilot_points(study: Definition, run: Run) -> list[Run]:
     """The points in a run's load group whose stores may be slow; none if the group has a single store."""
     group = [each for part, point in study.points if load_group(each := Run(0, part, point, 0)) == load_group(run)]
     if len(group) == 1 or default_load.is_named(study.words(run)):

@@ -31,7 +31,7 @@ Grids = dict[str, tuple[str, ...]]
 
 
 @dataclass(frozen=True)
-class Room:
+class Capacity:
     """The machines that a study can use."""
 
     cores: int  # of this machine
@@ -51,7 +51,7 @@ class Preset:
     """A named study. Pairs hold the value of a whole study and that with --quick."""
 
     title: str
-    grids: Callable[[bool, Room], Grids]
+    grids: Callable[[bool, Capacity], Grids]
     repetitions: tuple[int, int] = (3, 3)
     secs: tuple[int, int] = (10, 1)
     warmup_secs: tuple[int, int] = (2, 1)
@@ -69,7 +69,7 @@ class Preset:
 
 def definition(
     arguments: Arguments,
-    room: Room,
+    capacity: Capacity,
     default_placement: str = Definition.default_placement,
     fitted_batch_size: int | None = None,
     shares_connections: bool = False,
@@ -78,7 +78,7 @@ def definition(
     preset, quick = PRESETS[arguments.command], arguments.quick
     flags: dict[str, Value] = {"records": preset.quick_records} if quick and preset.quick_records else {}
     flags["secs"] = secs = given(arguments.secs, preset.secs[quick])
-    warmup_secs_min = WARMUP_SECS_MIN if room.testbed_tasks and not quick else 0
+    warmup_secs_min = WARMUP_SECS_MIN if capacity.testbed_tasks and not quick else 0
     flags["warmup-secs"] = given(arguments.warmup_secs, max(warmup_secs_min, preset.warmup_secs[quick]))
     axes = arguments.axes
     is_placed = default_placement != "load" or PLACING & {*axes, *flag_names(arguments.launcher_args)}
@@ -89,13 +89,13 @@ def definition(
     found = Definition(
         kind=arguments.command,
         title=arguments.title or preset.title,
-        parts=parts(arguments.command, quick, room, axes, secs),
+        parts=parts(arguments.command, quick, capacity, axes, secs),
         repetitions=given(arguments.repetitions, preset.repetitions[quick]),
         order_seed=arguments.order_seed,
         flags=flags,
         server_args=given(arguments.server_args, preset.server_args),
         client_args=" ".join(filter(None, (preset.client_args, arguments.client_args))),
-        launcher_args=launcher_args(arguments, room),
+        launcher_args=launcher_args(arguments, capacity),
         default_placement=default_placement,
         fitted_batch_size=fitted_batch_size,
         shares_connections=shares_connections,
@@ -106,7 +106,7 @@ def definition(
         found = replace(found, load_args=" ".join(default_load.STANDARD_BATCHES))
     if preset.has_connection_per_task and not shares_connections:
         found = other_stores.with_connection_per_task(found)
-    return fitted(found, room.nodes) if room.nodes else found
+    return fitted(found, capacity.nodes) if capacity.nodes else found
 
 
 def _mixes_loads(study: Definition) -> bool:
@@ -134,13 +134,13 @@ def _refusal(words: list[str], nodes: int) -> str:
     return ""
 
 
-def launcher_args(arguments: Arguments, room: Room) -> list[str]:
+def launcher_args(arguments: Arguments, capacity: Capacity) -> list[str]:
     """The arguments of run-cluster.sh, with those that the study needs."""
     words = arguments.launcher_args
     if arguments.command == "kubernetes" and KUBERNETES not in words:
         return [*words, KUBERNETES, "kubectl"]
     # Separate machines need no namespaces: their links are cut on the machines themselves.
-    isolates = arguments.command == "faults" and room.cuts and not room.nodes and "--isolate" not in words
+    isolates = arguments.command == "faults" and capacity.cuts and not capacity.nodes and "--isolate" not in words
     return [*words, "--isolate"] if isolates else words
 
 
@@ -148,15 +148,15 @@ def given(value: T | None, default: T) -> T:
     return default if value is None else value
 
 
-def parts(kind: str, quick: bool, room: Room, given: Axes, secs: int) -> dict[str, Axes]:
+def parts(kind: str, quick: bool, capacity: Capacity, given: Axes, secs: int) -> dict[str, Axes]:
     """The grids of a study. An axis in `given` replaces the axis of the same name. If no grid has that axis, it is added to
     every grid.
     """
     times = {"quarter": f"{secs / 4:g}s", "half": f"{secs / 2:g}s"}
-    grids = {name: parse_axes(text.format(**times) for text in texts) for name, texts in PRESETS[kind].grids(quick, room).items()}
+    grids = {name: parse_axes(text.format(**times) for text in texts) for name, texts in PRESETS[kind].grids(quick, capacity).items()}
     for axes in grids.values():
-        if room.testbed_tasks and "tasks" in axes:
-            axes["tasks"] = _testbed_tasks(axes, room.testbed_tasks)
+        if capacity.testbed_tasks and "tasks" in axes:
+            axes["tasks"] = _testbed_tasks(axes, capacity.testbed_tasks)
     for name, values in given.items():
         having = [axes for axes in grids.values() if name in axes]
         if kind == "course" and len(values) > 1:  # its other grids hold this axis still
@@ -174,7 +174,7 @@ def _testbed_tasks(axes: Axes, default: int) -> list[Value]:
     return list(dict.fromkeys(max(1, int(tasks) // divisor) for tasks in axes["tasks"]))
 
 
-def record(_quick: bool, _room: Room) -> Grids:
+def record(_quick: bool, _capacity: Capacity) -> Grids:
     """Each step adds to the one before it. The launcher gives each role half of the nodes, or with --colocate all."""
     return {
         "half servers, p mod N": ("placement=modulo",),
@@ -184,8 +184,8 @@ def record(_quick: bool, _room: Room) -> Grids:
     }
 
 
-def course_report(quick: bool, room: Room) -> Grids:
-    every_node = f",{room.nodes}+{room.nodes}" if room.colocated and room.nodes else ""
+def course_report(quick: bool, capacity: Capacity) -> Grids:
+    every_node = f",{capacity.nodes}+{capacity.nodes}" if capacity.colocated and capacity.nodes else ""
     splits = f"split=1+1,2+2,2+4,2+6,4+2,4+4{every_node}"
     curves = "split=1+1,2+2,4+4" if quick else splits
     # Both sweeps start at one unbatched task. With more load, a full link would make them flat.
@@ -197,49 +197,49 @@ def course_report(quick: bool, room: Room) -> Grids:
     return grids if quick else grids | {course.STANDARD_JOB: (splits, "tasks=128", "batch-size=8192")}
 
 
-def scaling(quick: bool, room: Room) -> Grids:
-    servers, clients = _programs(quick, room)
+def scaling(quick: bool, capacity: Capacity) -> Grids:
+    servers, clients = _programs(quick, capacity)
     grids: Grids = {
         "batch size": ("batch-size=64..16384*16" if quick else "batch-size=64..16384*2",),
         "tasks": ("tasks=1..256*16" if quick else "tasks=1..256*2",),
         "servers and clients": (f"servers={servers}", f"clients={clients}"),
     }
     # Nodes are taken to have this machine's cores. On a testbed one thread fills a link.
-    if room.cores > 1 and not room.testbed_tasks:
-        grids[other_stores.THREADS_GRID] = (f"server-threads=1..{room.cores}*{4 if quick else 2},{room.cores}",)
+    if capacity.cores > 1 and not capacity.testbed_tasks:
+        grids[other_stores.THREADS_GRID] = (f"server-threads=1..{capacity.cores}*{4 if quick else 2},{capacity.cores}",)
     return grids
 
 
-def _programs(quick: bool, room: Room) -> tuple[str, str]:
+def _programs(quick: bool, capacity: Capacity) -> tuple[str, str]:
     """The numbers of servers and clients. On a cluster each gets half of the machines, or all if colocated. On one machine there
     are 1 to 4 server processes, as a course report asks for, and more than two clients only if there are enough cores.
     """
-    if room.nodes >= 2:
-        counts = f"1..{room.servers_max}*2"
+    if capacity.nodes >= 2:
+        counts = f"1..{capacity.servers_max}*2"
         return counts, counts
     if quick:
         return "1,2", "1,2"
-    return "1..4", "1,2" if room.cores < 8 else "1,2,4"
+    return "1..4", "1,2" if capacity.cores < 8 else "1,2,4"
 
 
 MIXES = "mix=95/5,50/50,5/95"
 
 
-def load(quick: bool, _room: Room) -> Grids:
+def load(quick: bool, _capacity: Capacity) -> Grids:
     return {"load": (MIXES, "tasks=1..64*8" if quick else "tasks=1..256*2", f"batch-size={LOAD_BATCH_SIZE}")}
 
 
-def skew(quick: bool, room: Room) -> Grids:
+def skew(quick: bool, capacity: Capacity) -> Grids:
     """`definition` adds both placements, unless the placement is decided."""
-    if room.nodes:
-        servers = f"2..{room.servers_max}*2" if room.servers_max >= 2 else "1"
+    if capacity.nodes:
+        servers = f"2..{capacity.servers_max}*2" if capacity.servers_max >= 2 else "1"
     else:
         servers = "2" if quick else "2,4"
     thetas = "0,0.4,0.8,0.99,1.2" if quick else "0..0.8+0.2,0.99,1.2"
     return {"skew": (f"servers={servers}", f"theta={thetas}")}
 
 
-def replication(quick: bool, _room: Room) -> Grids:
+def replication(quick: bool, _capacity: Capacity) -> Grids:
     """The same loads on the same number of servers: with one replica, and with three and each guarantee for puts and gets."""
     tasks = "tasks=1,32" if quick else "tasks=1..256*4"
     few_mixes, few_tasks = ("mix=50/50", "tasks=32") if quick else (MIXES, tasks)
@@ -250,16 +250,16 @@ def replication(quick: bool, _room: Room) -> Grids:
     }
 
 
-def faults(quick: bool, room: Room) -> Grids:
+def faults(quick: bool, capacity: Capacity) -> Grids:
     """Each fault by itself, under a moderate load that leaves the servers time for elections."""
     at, lasts = ("3s", "2s") if quick else ("5s", "3s")
-    forms = [f"{at} kill {{}}", f"{at} pause {{}} {lasts}", *([f"{at} cut {{}}|rest {lasts}"] if room.cuts else [])]
+    forms = [f"{at} kill {{}}", f"{at} pause {{}} {lasts}", *([f"{at} cut {{}}|rest {lasts}"] if capacity.cuts else [])]
     events = [form.format(target) for form in forms for target in ("leader", "follower", "directory")]
     levels = ("replicas=3", "ack=quorum") if quick else ("replicas=3,5", "ack=quorum,leader")
     return {"faults": (*levels, f"event={';'.join(events)}", "tasks=8", "batch-size=256")}
 
 
-def elastic(quick: bool, _room: Room) -> Grids:
+def elastic(quick: bool, _capacity: Capacity) -> Grids:
     """A cluster without replicas at each size, and while it grows to that size or shrinks from it."""
     changed, at = ("5,20", "2s") if quick else ("5,10,15,20", "4s")
     return {
@@ -268,7 +268,7 @@ def elastic(quick: bool, _room: Room) -> Grids:
     }
 
 
-def kubernetes(quick: bool, _room: Room) -> Grids:
+def kubernetes(quick: bool, _capacity: Capacity) -> Grids:
     """Each number of pods, and under a moderate load a deleted pod, a rolling restart, and a pod that leaves."""
     at, moderate = "3s" if quick else "5s", ("tasks=8", "batch-size=256")
     return {
@@ -278,7 +278,7 @@ def kubernetes(quick: bool, _room: Room) -> Grids:
     }
 
 
-def knobs(_quick: bool, _room: Room) -> Grids:
+def knobs(_quick: bool, _capacity: Capacity) -> Grids:
     """One setting of the standard job at a time. The table compares each point with the first one of its grid."""
     return {
         "batch size": ("batch-size=8192,64,256,1024",),
@@ -290,7 +290,7 @@ def knobs(_quick: bool, _room: Room) -> Grids:
     }
 
 
-def data_sizes(quick: bool, _room: Room) -> Grids:
+def data_sizes(quick: bool, _capacity: Capacity) -> Grids:
     records = QUICK_RECORDS if quick else 1_000_000
     return {
         "records": (f"records={records},{10 * records}", "value-bytes=128"),
@@ -298,7 +298,7 @@ def data_sizes(quick: bool, _room: Room) -> Grids:
     }
 
 
-def honest_runs(_quick: bool, _room: Room) -> Grids:
+def honest_runs(_quick: bool, _capacity: Capacity) -> Grids:
     """Correct runs of many kinds, none of which may be INVALID."""
     pacings = (
         "client-args=--batch-size 8192;--batch-size 64;--batch-size 1 --tasks 16;--batch-size 256 --rate 20000;"
@@ -312,13 +312,13 @@ def honest_runs(_quick: bool, _room: Room) -> Grids:
     }
 
 
-def kills(_quick: bool, _room: Room) -> Grids:
+def kills(_quick: bool, _capacity: Capacity) -> Grids:
     return {"kills": ("replicas=3", "workload=A", "records=20000", "event={half} kill leader")}
 
 
-def large_cluster(quick: bool, room: Room) -> Grids:
+def large_cluster(quick: bool, capacity: Capacity) -> Grids:
     """20 servers, or as many as fit beside one client. Three replicas need five, because two leave."""
-    fitting = room.nodes - (not room.colocated) if room.nodes else 20
+    fitting = capacity.nodes - (not capacity.colocated) if capacity.nodes else 20
     size = (f"servers={5 if quick else max(5, min(20, fitting))}", "partitions=64", "records=100000")
     return {
         "drained": (*size, "replicas=1", "event={half} drain 1"),

@@ -112,7 +112,7 @@ class StudyDir:
         """Raises a LaunchError if the disk is full, or nearly so."""
         free_mib = shutil.disk_usage(self.path).free >> 20
         if free_mib < FREE_MIB_MIN:
-            raise LaunchError(f"only {free_mib} MiB are free at {self.path}, and a run needs {FREE_MIB_MIN}: make room there")
+            raise LaunchError(f"only {free_mib} MiB are free at {self.path}, and a run needs {FREE_MIB_MIN}: free some disk space there")
 
     def _check_same(self) -> None:
         """Refuses to mix the runs of two studies."""

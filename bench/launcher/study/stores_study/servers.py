@@ -25,7 +25,7 @@ from bench.launcher.supervision.supervisor import Supervisor
 
 
 @dataclass(frozen=True)
-class Member:
+class ServerProcess:
     """One server of a store that runs."""
 
     node: Node
@@ -43,16 +43,16 @@ class Server:
     """A store that runs."""
 
     words: list[str]  # flags of batchkv-client
-    members: dict[int, Member]  # by port, which only on this machine differs for each
+    processes: dict[int, ServerProcess]  # by port, which only on this machine differs for each
     leader: Callable[[], int]  # its port
 
 
 def installed(name: str, machines: Machines | None = None) -> bool:
-    """Whether a store's program is on the machines of its members; by default on this one."""
+    """Whether a store's program is on the machines of its servers; by default on this one."""
     store = STORES[name]
     if machines is None:
         return store.is_batchkv or any(map(shutil.which, store.programs))
-    return store.is_batchkv or all(preflight.has_program(shell, *store.programs) for shell in machines.members[: store.members])
+    return store.is_batchkv or all(preflight.has_program(shell, *store.programs) for shell in machines.servers[: store.members])
 
 
 @contextmanager
@@ -71,7 +71,7 @@ def started(store: Store, form: Form, machines: Machines, logs: Path) -> Iterato
     config = replace(_config(store, form), bin_dir=machines.programs)
     deployment = kinds.choose(config)
     programs = preparation.find_programs(deployment, minimal=False)
-    shells = [*machines.members[: store.members], machines.client]
+    shells = [*machines.servers[: store.members], machines.client]
     record = Record(logs.absolute(), "", [])
     scratch = f"{temp_directory.path()}/batchkv-stores-{secrets.token_hex(4)}"
     with ExitStack() as undone:
@@ -81,9 +81,9 @@ def started(store: Store, form: Form, machines: Machines, logs: Path) -> Iterato
         supervisor = undone.enter_context(session.serving())
         undone.callback(session.servers.kill)
         ports = [int(host.rpartition(":")[2]) for host in session.plan.hosts]
-        members = {port: Member(shell.node, supervisor) for port, shell in zip(ports, shells)}
+        processes = {port: ServerProcess(shell.node, supervisor) for port, shell in zip(ports, shells)}
         words = [*deployment.leader_flags(session.servers), *form.client_words(store)]
-        yield Server(words, members, lambda: ports[deployment.leader(session.servers)])
+        yield Server(words, processes, lambda: ports[deployment.leader(session.servers)])
 
 
 def _config(store: Store, form: Form) -> Config:

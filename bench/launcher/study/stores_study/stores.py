@@ -16,7 +16,7 @@ the settings of your flags for batchkv-client alone, like --rate 4000 --connecti
 Flags of stores:
   --repetitions COUNT    runs of each [default: 3]
   --no-trials            takes each store's first form: single commands, advised threads
-  --hosts-file FILE      as for a run; members run on the first hosts, the client on the last
+  --hosts-file FILE      as for a run; servers run on the first hosts, the client on the last
   --ssh-option OPTION    one more -o OPTION for ssh
   --event 'TIME WHAT'    a fault of each store, as for a run: kill, stop, restart, pause, cut or
                          slow. The client reads all its writes back, and the table shows the losses
@@ -169,18 +169,19 @@ class Stores(Series):
     def _choices(self, row: Row) -> store_forms.Choices:
         return store_forms.choices(row.store, self._cores, self.flags)
 
-    def _request(self, row: Row, form: Form, turn: str, place: list[str]) -> Request:
-        return Request(self._run_name(row, turn), run_words(row.store, form, self._job, place), f"{turn} {row.name}")
+    def _request(self, row: Row, form: Form, prefix: str, place: list[str]) -> Request:
+        return Request(self._run_name(row, prefix), run_words(row.store, form, self._job, place), f"{prefix} {row.name}")
 
-    def _run_name(self, row: Row, turn: str) -> str:
+    def _run_name(self, row: Row, prefix: str) -> str:
+        """The prefix is the number of a round, or names a trial or the pilot run."""
         if row.store.name in STORES:
-            return f"{turn}-{row.name}"
-        return f"{turn}-{'url' if row.store.is_running else 'file'}{self._rows.index(row) + 1}"
+            return f"{prefix}-{row.name}"
+        return f"{prefix}-{'url' if row.store.is_running else 'file'}{self._rows.index(row) + 1}"
 
     def planned(self) -> list[Request]:
         place = ["--hosts-file", str(self._hosts_file)] if self._hosts else ["--local"]
-        turns = [(str(number), row) for number in range(1, self._rounds + 1) for row in self._rows]
-        return [self._request(row, store_forms.first(self._choices(row)), turn, place) for turn, row in turns]
+        runs = [(str(number), row) for number in range(1, self._rounds + 1) for row in self._rows]
+        return [self._request(row, store_forms.first(self._choices(row)), prefix, place) for prefix, row in runs]
 
     def connected(self, planned: list[Request]) -> AbstractContextManager[None]:
         hosts = self._hosts
@@ -199,7 +200,7 @@ class Stores(Series):
 
     def check(self, planned: list[Request]) -> None:
         self._machines = checked(self.runner.own_programs(), self._members, self._hosts, self._ssh_options)
-        self._cores = preflight.cores(self._machines.members[0])
+        self._cores = preflight.cores(self._machines.servers[0])
         self._rows = self._chosen()
         self._job = self._job_for(self._client_settings(self._base_load()))
         if self._has_own_load() and "reduced-load" in (default := self._client_settings([])):
@@ -222,8 +223,8 @@ class Stores(Series):
     def _fit_load_to(self, row: Row) -> None:
         """Makes a short run with the client's default load, which shows whether the user's store is slow."""
         assert self._machines  # `check` precedes the first run
-        job = replace(self._job, common=[], flags=[*self.flags, *default_load.PROBE], events=[])
-        name = self._run_name(row, "probe")
+        job = replace(self._job, common=[], flags=[*self.flags, *default_load.PILOT_FLAGS], events=[])
+        name = self._run_name(row, default_load.PILOT_DIRECTORY)
         place = place_words(row.store, self._machines, self.folder.path / name)
         try:
             summary = self.run(Request(name, run_words(row.store, Form(), job, place), f"load of {row.name}"))
@@ -268,11 +269,11 @@ class Stores(Series):
         tried = self._choices(row)
         return store_forms.best(tried, trial) if self._has_trials else store_forms.first(tried)
 
-    def _measure(self, row: Row, form: Form, turn: str) -> Run | None:
+    def _measure(self, row: Row, form: Form, prefix: str) -> Run | None:
         if row.is_refused:
             return None
         try:
-            run = self._run_store(row, form, turn)
+            run = self._run_store(row, form, prefix)
             self.check_run(row, run)
         except LaunchError as error:
             self.tolerate(error)
@@ -282,17 +283,17 @@ class Stores(Series):
             is_wrong = isinstance(error, InvalidRun) and bool(error.faults & WRONG_ANSWERS)
             row.has_wrong_answers |= is_wrong
             row.failures.insert(0 if is_wrong else len(row.failures), hidden(str(error)))
-            say(f"{turn:>6} {row.name:<24} {hidden(str(error))}")
+            say(f"{prefix:>6} {row.name:<24} {hidden(str(error))}")
             return None
         remark = f"longest wait {run.longest_wait_secs():.2f} s" if self._events else run.summary["verdict"]
-        say(f"{turn:>6} {row.name:<24} {run.ops_per_sec:>14,.0f} ops/s  {remark}  {run.form}")
+        say(f"{prefix:>6} {row.name:<24} {run.ops_per_sec:>14,.0f} ops/s  {remark}  {run.form}")
         return run
 
-    def _run_store(self, row: Row, form: Form, turn: str) -> Run:
+    def _run_store(self, row: Row, form: Form, prefix: str) -> Run:
         """With events the run may be INVALID."""
         assert self._machines  # `check` precedes the first run
-        files = self.folder.path / self._run_name(row, turn)
-        request = self._request(row, form, turn, place_words(row.store, self._machines, files))
+        files = self.folder.path / self._run_name(row, prefix)
+        request = self._request(row, form, prefix, place_words(row.store, self._machines, files))
         try:
             summary = self.run(request)
         except InvalidRun as invalid:
@@ -314,7 +315,7 @@ class Stores(Series):
 
     def sum_up(self) -> int:
         if self._machines and any(row.runs for row in self._rows):
-            machines = (*self._machines.members, self._machines.client) if self._hosts else ()
+            machines = (*self._machines.servers, self._machines.client) if self._hosts else ()
             hosts = [shell.node.label for shell in machines]
             command = shlex.join([*installation.STUDY.split(), *map(hidden, self.argv)])
             stores_page.write(self._rows, bool(self._events), hosts, command, self.folder.path)

@@ -29,7 +29,7 @@ def described(**keys: object) -> StoreDescription:
 
 
 def study(line: str) -> Definition:
-    return presets.definition(arguments.parse(line.split()), presets.Room(cores=4, nodes=0, cuts=False))
+    return presets.definition(arguments.parse(line.split()), presets.Capacity(cores=4, nodes=0, cuts=False))
 
 
 def test_placeholders_stay_text() -> None:

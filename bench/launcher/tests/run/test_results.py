@@ -26,7 +26,7 @@ def test_run_directories_are_unique_and_latest_follows(tmp_path: Path) -> None:
     assert sorted(path.name for path in logs.iterdir()) == [first.name, second.name, "latest"]
 
 
-def test_a_disk_with_little_room_is_told_before_the_run(
+def test_too_little_free_disk_space_fails_before_the_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     usage = shutil.disk_usage(tmp_path)

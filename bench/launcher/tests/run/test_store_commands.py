@@ -149,7 +149,7 @@ def test_only_the_descriptions_own_library_must_be_preloaded(tmp_path: Path, mon
 
 def connections_of_study(line: str) -> set[tuple[str | None, str | None]]:
     """The pairs of tasks and connections."""
-    study = presets.definition(arguments.parse(line.split()), presets.Room(cores=4, nodes=0, cuts=False))
+    study = presets.definition(arguments.parse(line.split()), presets.Capacity(cores=4, nodes=0, cuts=False))
     labels.check_points(study)
     settings = [label_of(study.words(run)) for run in study.runs()]
     return {(each.get("tasks"), each.get("connections")) for each in settings}

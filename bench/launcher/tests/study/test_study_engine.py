@@ -24,7 +24,7 @@ from bench.launcher.study.engine.outcome import COMPLAINTS
 from bench.launcher.study.engine.series_dir import SeriesDir
 from bench.launcher.study.engine.time_limit import run_within
 from bench.launcher.study.grid_studies import arguments
-from bench.launcher.study.grid_studies.presets import Room, definition
+from bench.launcher.study.grid_studies.presets import Capacity, definition
 from bench.launcher.study.grid_studies.study_dir import StudyDir
 from bench.launcher.study.stores_study.stores import Stores
 
@@ -191,7 +191,7 @@ def test_a_study_below_a_link_has_the_same_path_when_it_is_resumed(tmp_path: Pat
 
 
 def test_a_name_does_not_pass_between_a_grid_and_a_series(runs: MockRuns) -> None:
-    grid = definition(arguments.parse(["sweep", "tasks=1"]), Room(2, 0, cuts=False))
+    grid = definition(arguments.parse(["sweep", "tasks=1"]), Capacity(2, 0, cuts=False))
     StudyDir(runs.studies, "grid", grid)
     assert runs.study("stores", "batchkv", "--name", "series") == 0
     assert [runs.study("stores", "batchkv", "--name", name) for name in ("grid", "commits")] == [2, 2]

@@ -50,7 +50,7 @@ def test_consequences_new_fields_units_and_equal_labels_are_accepted() -> None:
 
 
 def check_points(*words: str) -> None:
-    labels.check_points(presets.definition(arguments.parse(list(words)), presets.Room(cores=2, nodes=0, cuts=False)))
+    labels.check_points(presets.definition(arguments.parse(list(words)), presets.Capacity(cores=2, nodes=0, cuts=False)))
 
 
 @pytest.mark.parametrize(
@@ -111,7 +111,7 @@ def test_passwords_are_hidden(user: str) -> None:
 
 
 def test_each_repetition_is_checked_against_its_own_seed() -> None:
-    study = presets.definition(arguments.parse(["sweep", "tasks=2"]), presets.Room(cores=2, nodes=0, cuts=False))
+    study = presets.definition(arguments.parse(["sweep", "tasks=2"]), presets.Capacity(cores=2, nodes=0, cuts=False))
 
     def row(repetition: int, seed: int) -> dict:
         summary = {"flags": {"tasks": "2", "seed": str(seed)}}
@@ -164,22 +164,22 @@ def test_a_side_with_one_flag_for_the_load_differs_in_that_flag_alone(other: str
 
 def test_a_commit_that_does_not_bound_the_courses_flags_gets_the_other_sides_bound() -> None:
     flags = {"tasks": "4", "batch-size": "16", "window": "1"}
-    probes = {
+    pilots = {
         name: {"flags": flags | {"in-flight": bound}, "clients": 1, "per_server": []}
         for name, bound in (("A", "none"), ("B", "64"))
     }
-    equal = with_equal_load({"A": Side([]), "B": Side([])}, ["-numClients", "4", "-batchSize", "16"], probes)
+    equal = with_equal_load({"A": Side([]), "B": Side([])}, ["-numClients", "4", "-batchSize", "16"], pilots)
     assert equal["A"].bound == equal["B"].bound == ("--in-flight", "64")
 
 
 def test_the_standard_job_is_no_part_of_a_stored_definition() -> None:
-    study = presets.definition(arguments.parse(["data-sizes"]), presets.Room(cores=2, nodes=0, cuts=False))
+    study = presets.definition(arguments.parse(["data-sizes"]), presets.Capacity(cores=2, nodes=0, cuts=False))
     assert "8192" in study.command(study.runs()[0]) and "8192" not in str(study.to_json())
 
 
 @pytest.mark.parametrize(("other", "is_standard"), [("--window 2", True), ("--cache", False), ("--tasks 2 --batch-size 8", False)])
 def test_a_point_with_one_flag_for_the_load_differs_in_that_flag_alone(other: str, is_standard: bool) -> None:
-    study = presets.definition(arguments.parse(["sweep", f"client-args=--verify;{other}"]), presets.Room(cores=2, nodes=0, cuts=False))
+    study = presets.definition(arguments.parse(["sweep", f"client-args=--verify;{other}"]), presets.Capacity(cores=2, nodes=0, cuts=False))
     assert {"--batch-size 8192" in study.command(each) for each in study.runs()} == {is_standard}
 
 
@@ -196,5 +196,5 @@ def test_a_cache_is_not_loaded() -> None:
 @pytest.mark.parametrize(("named", "tasks"), [({}, ["--tasks", "128"]), ({"rate": "500"}, []), ({"in-flight": "512"}, [])])
 def test_compare_equalises_the_tasks_only_if_they_decide_the_load(named: dict[str, str], tasks: list[str]) -> None:
     sides = {name: Side([]) for name in "AB"}
-    probes = {name: {"flags": {"tasks": count, "batch-size": "64", **named}} for name, count in (("A", "128"), ("B", "2"))}
-    assert common_load(sides, [], probes)[:2] == tasks
+    pilots = {name: {"flags": {"tasks": count, "batch-size": "64", **named}} for name, count in (("A", "128"), ("B", "2"))}
+    assert common_load(sides, [], pilots)[:2] == tasks

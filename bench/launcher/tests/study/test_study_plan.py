@@ -11,9 +11,9 @@ from bench.launcher.common.errors import UsageError
 from bench.launcher.study.grid_studies import arguments, presets
 from bench.launcher.study.grid_studies.axes import parse_axes, points, text_of
 from bench.launcher.study.grid_studies.plan import Definition, Run
-from bench.launcher.study.grid_studies.presets import Room
+from bench.launcher.study.grid_studies.presets import Capacity
 
-LAPTOP = Room(cores=2, nodes=0, cuts=True)
+LAPTOP = Capacity(cores=2, nodes=0, cuts=True)
 EXAMPLE = Definition(
     kind="sweep",
     title="Example",
@@ -27,8 +27,8 @@ EXAMPLE = Definition(
 )
 
 
-def define(line: str, room: Room = LAPTOP) -> Definition:
-    return presets.definition(arguments.parse(line.split()), room)
+def define(line: str, capacity: Capacity = LAPTOP) -> Definition:
+    return presets.definition(arguments.parse(line.split()), capacity)
 
 
 @pytest.mark.parametrize(
@@ -132,7 +132,7 @@ def test_quick_studies_are_small_and_whole_ones_cover_a_course_report(study: str
 
 @pytest.mark.parametrize(("cores", "threads"), [(1, []), (12, [1, 2, 4, 8, 12]), (16, [1, 2, 4, 8, 16])])
 def test_scaling_varies_the_threads_of_the_server_up_to_the_cores(cores: int, threads: list[int]) -> None:
-    study = define("scaling", Room(cores=cores, nodes=0, cuts=True))
+    study = define("scaling", Capacity(cores=cores, nodes=0, cuts=True))
     runs = [study.words(Run(0, part, point, 0)) for part, point in study.points if part == "server threads"]
     assert [words[words.index("--server-args") + 1] for words in runs] == [f"--threads {count}" for count in threads]
 
@@ -140,7 +140,7 @@ def test_scaling_varies_the_threads_of_the_server_up_to_the_cores(cores: int, th
 @pytest.mark.parametrize("nodes", range(2, 20))
 def test_a_cluster_is_never_asked_for_more_machines_than_it_has(nodes: int) -> None:
     for study in ("scaling", "skew"):
-        for _, point in define(study, Room(cores=16, nodes=nodes, cuts=True)).points:
+        for _, point in define(study, Capacity(cores=16, nodes=nodes, cuts=True)).points:
             assert int(point.get("servers", 1)) + int(point.get("clients", 1)) <= nodes
 
 
@@ -204,9 +204,9 @@ def test_a_whole_study_waits_for_the_queues_of_a_testbed(line: str, secs: int) -
 
 
 def test_colocated_nodes_can_all_be_servers() -> None:
-    room = replace(LAPTOP, nodes=8, colocated=True)
+    capacity = replace(LAPTOP, nodes=8, colocated=True)
     for study, point in (("scaling", {"servers": 8, "clients": 8}), ("course", {"split": "8+8"})):
-        assert ("servers and clients", point) in define(f"{study} -- --colocate", room).points
+        assert ("servers and clients", point) in define(f"{study} -- --colocate", capacity).points
 
 
 @pytest.mark.parametrize(
@@ -224,8 +224,8 @@ def test_given_axes_replace_or_are_added() -> None:
 
 def test_faults_on_one_machine_need_namespaces() -> None:
     assert define("faults").launcher_args == ["--isolate"]
-    assert define("faults", Room(cores=2, nodes=4, cuts=True)).launcher_args == []
-    assert define("faults --quick", Room(cores=2, nodes=0, cuts=False)).runs_total == 6
+    assert define("faults", Capacity(cores=2, nodes=4, cuts=True)).launcher_args == []
+    assert define("faults --quick", Capacity(cores=2, nodes=0, cuts=False)).runs_total == 6
 
 
 def test_points_are_all_combinations() -> None:

@@ -220,5 +220,5 @@ def test_the_table_has_a_cell_in_each_column() -> None:
 def test_progress_is_told_in_words() -> None:
     run = Run(0, "grid", {"tasks": 8}, repetition=0)
     assert result(row(run, "VALID", 2.5e6)) == "tasks 8, repetition 1: VALID 2.500 M ops/s"
-    assert result(row(run, "FAILED") | {"failure": "no room"}) == "tasks 8, repetition 1: FAILED: no room"
+    assert result(row(run, "FAILED") | {"failure": "disk full"}) == "tasks 8, repetition 1: FAILED: disk full"
     assert [duration(secs) for secs in (0.4, 1, 80, 100, 7200)] == ["0 seconds", "1 second", "80 seconds", "2 minutes", "2 hours"]

@@ -91,8 +91,8 @@ def test_a_load_study_that_began_with_shared_connections_keeps_them(
     runs: MockRuns, mine: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     words = ["load", "tasks=64", "mix=95/5"]
-    with monkeypatch.context() as released:
-        released.setattr(other_stores, "with_connection_per_task", lambda study: study)
+    with monkeypatch.context() as patched:
+        patched.setattr(other_stores, "with_connection_per_task", lambda study: study)
         grid(runs, *words, "--repetitions", "1", flags=("--store", mine))
     path = runs.studies / "load/study.json"
     overview = json.loads(path.read_text())
@@ -101,7 +101,7 @@ def test_a_load_study_that_began_with_shared_connections_keeps_them(
     assert ["connections" in row["flags"] for row in grid(runs, *words, flags=("--store", mine))] == [False, False]
 
 
-def test_a_sweep_probes_a_store_only_once_if_a_file_names_the_load(runs: MockRuns, mine: str) -> None:
+def test_a_sweep_makes_one_pilot_run_of_a_store_if_a_file_names_the_load(runs: MockRuns, mine: str) -> None:
     runs.on_run = lambda summary: summary["flags"].pop("default-load")
     assert len(grid(runs, "sweep", f"store=redis,{mine}")) == 4 == len(runs.summaries) - 1
 
@@ -154,7 +154,7 @@ def test_compare_keeps_the_connections_and_the_bound_in_bytes(a: str, b: str, lo
     assert {(summary["flags"]["tasks"], summary["flags"]["batch-size"]) for summary in runs.summaries[-8:]} == {load}
 
 
-def test_a_slow_side_keeps_the_batches_of_its_probe_beside_a_given_load(runs: MockRuns) -> None:
+def test_a_slow_side_keeps_the_batches_of_its_pilot_run_beside_a_given_load(runs: MockRuns) -> None:
     runs.is_slow = lambda _: not runs.summaries
     assert runs.study("compare", "--connections 2", "--tasks 64 --batch-size 1", "--repetitions", "2") == 0
     assert {summary["flags"]["batch-size"] for summary in runs.summaries} == {"4", "1"}

@@ -35,7 +35,7 @@ def test_the_help_names_every_study_and_flag() -> None:
 
 
 def estimate(*words: str, elapsed_secs: float | None = None) -> float:
-    definition = presets.definition(arguments.parse(["sweep", "tasks=1,2", *words]), presets.Room(2, 0, cuts=False))
+    definition = presets.definition(arguments.parse(["sweep", "tasks=1,2", *words]), presets.Capacity(2, 0, cuts=False))
     runs = definition.runs()
     earlier = [vars(runs.pop()) | {"verdict": "VALID", "elapsed_secs": elapsed_secs}] if elapsed_secs else []
     return estimated_secs(definition, runs, earlier, pause_secs=1)

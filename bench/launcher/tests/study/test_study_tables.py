@@ -14,7 +14,7 @@ from bench.launcher.study.grid_studies.study_dir import Row
 
 
 def define(*words: str) -> Definition:
-    return presets.definition(arguments.parse(list(words)), presets.Room(cores=2, nodes=0, cuts=False))
+    return presets.definition(arguments.parse(list(words)), presets.Capacity(cores=2, nodes=0, cuts=False))
 
 
 def commands(*words: str) -> list[str]:
