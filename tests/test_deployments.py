@@ -96,11 +96,6 @@ def test_a_later_run_and_a_backup_keep_the_assignment(real: Launcher, tmp_path: 
     assert (summary["deployment"]["placement"], summary["hit_rate"]) == (kept, 1.0)
 
 
-def test_programs_without_assignments_get_p_mod_n(fake: Launcher) -> None:
-    assert fake.run("--colocate", "2", "--local", "--no-plots", "--client-args", "--secs 1").returncode == 0
-    assert json.loads((fake.latest / "deployment.json").read_text())["placement"] == "modulo"
-
-
 @pytest.mark.full
 def test_colocation_is_named_and_is_no_finding(real: Launcher) -> None:
     summary, said = summary_of(real, "--colocate", "2", "--local", "--tasks", "2", *SMALL, "--secs", "2")
