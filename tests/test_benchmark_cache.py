@@ -23,7 +23,7 @@ def test_misses_are_filled_also_after_sizes_have_shifted(name: str, tmp_path: Pa
     evicts = name == "redis"
     with servers.running(name, PROGRAMS) as store:
         if evicts:
-            with socket.create_connection(("127.0.0.1", next(iter(store.members)))) as connection:
+            with socket.create_connection(("127.0.0.1", next(iter(store.processes)))) as connection:
                 connection.sendall(b"CONFIG SET maxmemory 4mb maxmemory-policy allkeys-lru\r\n")
                 assert connection.recv(5) == b"+OK\r\n"
         for words in (("--value-bytes", "3000"), ("--value-bytes", "5000", "--key-prefix", "b", "--ttl", "1h")):

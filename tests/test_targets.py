@@ -193,7 +193,7 @@ def test_the_client_goes_on_when_sentinels_name_another_primary(tmp_path: Path, 
 @needs("redis")
 def test_the_audit_finds_what_a_failover_has_lost(tmp_path: Path) -> None:
     with servers.running("redis", PROGRAMS) as first, servers.running("redis", PROGRAMS) as second:
-        ports = [next(iter(server.members)) for server in (first, second)]
+        ports = [next(iter(server.processes)) for server in (first, second)]
         target = f"redis://127.0.0.1:{ports[0]},127.0.0.1:{ports[1]}"
         words = [*SHORT, *RARE_WRITES, "--audit", "--target", target, "--output", tmp_path]
         command = [str(PROGRAMS / "batchkv-client"), *map(str, words)]
