@@ -3,7 +3,6 @@
 
 use crate::counters::counter_of;
 use crate::inserts::Inserts;
-use crate::keys::KeyBuf;
 use crate::mix::Kind;
 use crate::spec::Spec;
 use crate::worker_position::WorkerPosition;
@@ -36,12 +35,6 @@ pub fn expected_shares(
         }
     }
     Some(shares)
-}
-
-/// As [`record_shares`], with each record's key. The keys lack the workload's prefix; [`Spec::keys`] makes whole ones.
-pub fn key_shares(spec: &Spec) -> Option<impl Iterator<Item = (KeyBuf, f64)>> {
-    let shares = record_shares(spec)?;
-    Some(shares.map(|(record, share)| (KeyBuf::new(spec.key_style(), record), share)))
 }
 
 /// The records and counters of the 2^20 hottest ranks, each with its share of all operations. Inserts and colder ranks have the

@@ -13,7 +13,6 @@ pub struct KeyPrefix(String);
 
 /// The reason why a text is no [`KeyPrefix`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
 pub enum KeyPrefixError {
     /// The text is too long, or empty. An empty one is usually a script's unset variable, and would protect no key.
     #[error("a key prefix of {0} bytes: allowed are 1 to {KEY_PREFIX_BYTES_MAX}, like bench:")]

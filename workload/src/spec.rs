@@ -88,7 +88,7 @@ impl fmt::Display for Workload {
     }
 }
 
-/// A workload as typed. Every field can be parsed from text. The default is the standard benchmark.
+/// A workload as typed.  The default is the standard benchmark.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
     /// Defines the mix and the chooser, unless the next two fields replace them.
@@ -107,6 +107,12 @@ pub struct Options {
     pub scatter: bool,
     /// The lengths of values.
     pub value_sizes: ValueSizes,
+    /// The start of all keys.
+    pub key_prefix: Option<KeyPrefix>,
+    /// The time to live of the puts.
+    pub ttl: Option<Duration>,
+    /// The form of all values except counters.
+    pub value_format: ValueFormat,
 }
 
 impl Default for Options {
@@ -120,6 +126,9 @@ impl Default for Options {
             key_style: KeyStyle::default(),
             scatter: false,
             value_sizes: ValueSizes::default(),
+            key_prefix: None,
+            ttl: None,
+            value_format: ValueFormat::default(),
         }
     }
 }
@@ -132,8 +141,6 @@ pub struct Spec {
     mix: Mix,
     chooser: ChooserName,
     tables: Arc<Chooser>,
-    ttl: Option<Duration>,
-    value_format: ValueFormat,
 }
 
 impl Spec {
@@ -162,46 +169,22 @@ impl Spec {
         }
         let tables = Arc::new(Chooser::new(chooser, records, theta, options.scatter));
         Ok(Self {
-            keys: KeyFormat::new(options.key_style, None),
+            keys: KeyFormat::new(options.key_style, options.key_prefix.clone()),
             options,
             mix,
             chooser,
             tables,
-            ttl: None,
-            value_format: ValueFormat::default(),
         })
-    }
-
-    /// The same workload on keys that begin with `prefix`.
-    #[must_use]
-    pub fn with_key_prefix(self, prefix: Option<KeyPrefix>) -> Self {
-        let keys = KeyFormat::new(self.key_style(), prefix);
-        Self { keys, ..self }
-    }
-
-    /// The same workload, whose puts have this time to live.
-    #[must_use]
-    pub fn with_ttl(self, ttl: Option<Duration>) -> Self {
-        Self { ttl, ..self }
-    }
-
-    /// The same workload with values of this form.
-    #[must_use]
-    pub fn with_value_format(self, value_format: ValueFormat) -> Self {
-        Self {
-            value_format,
-            ..self
-        }
     }
 
     /// The form of all values except counters.
     pub fn value_format(&self) -> ValueFormat {
-        self.value_format
+        self.options.value_format
     }
 
     /// The time to live of all records except counters.
     pub fn ttl(&self) -> Option<Duration> {
-        self.ttl
+        self.options.ttl
     }
 
     /// The number of [counters](crate::counters); 0 without increments.
@@ -211,7 +194,9 @@ impl Spec {
 
     /// Whether the store needs deadlines, counters or versions.
     pub fn needs_updates(&self) -> bool {
-        self.ttl.is_some() || self.counters() > 0 || self.mix.share(Kind::CompareAndSet) > 0.0
+        self.options.ttl.is_some()
+            || self.counters() > 0
+            || self.mix.share(Kind::CompareAndSet) > 0.0
     }
 
     /// The share of each kind of operation.
@@ -264,7 +249,7 @@ impl Spec {
             ("value_check", self.value_check().to_string()),
         ];
         description.extend(self.keys.prefix().map(|it| ("key_prefix", it.into())));
-        description.extend(self.ttl.map(|it| ("ttl", format!("{it:?}"))));
+        description.extend(self.options.ttl.map(|it| ("ttl", format!("{it:?}"))));
         description
     }
 
@@ -277,7 +262,7 @@ impl Spec {
 
     /// Whether some values are too short for the whole header with its checksum.
     pub fn has_short_values(&self) -> bool {
-        self.value_sizes().bytes_min() < self.value_format.stamped_bytes_min()
+        self.value_sizes().bytes_min() < self.options.value_format.stamped_bytes_min()
     }
 
     /// The mean number of bytes in a loaded record's key and value.
@@ -288,7 +273,7 @@ impl Spec {
     }
 
     fn value_check(&self) -> &'static str {
-        match (self.value_format, self.has_short_values()) {
+        match (self.options.value_format, self.has_short_values()) {
             (ValueFormat::Binary, true) => {
                 "truncated checksum and no stamp in values below 16 bytes"
             }
@@ -328,7 +313,8 @@ impl fmt::Display for Spec {
             self.value_sizes(),
             self.value_check()
         )?;
-        self.ttl
+        self.options
+            .ttl
             .map_or(Ok(()), |ttl| write!(f, ", time to live {ttl:?}"))
     }
 }

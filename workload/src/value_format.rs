@@ -26,7 +26,6 @@ const NO_STAMP: Stamp = Stamp {
 
 /// The form of a workload's values. Both have exactly the length that the workload asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ValueFormat {
     /// Any bytes.
     #[default]

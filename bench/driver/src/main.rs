@@ -185,22 +185,14 @@ fn measure(
     }
     let Measured {
         results,
-        mut extension,
-        store,
         interrupted,
     } = runtime()?.block_on(run::run(config))?;
     // The measurements are written before the rules run: a rule that panics must not lose them, nor a full disk.
-    let measured = output
-        .as_ref()
-        .map_or(Ok(()), |dir| results.write_with(&extension, dir));
-    let results = merge::judge_client_extended(alone, results, &mut extension, &store);
-    say(report::report_with(
-        &results.summary,
-        &extension,
-        typed.details,
-    ));
+    let measured = output.as_ref().map_or(Ok(()), |dir| results.write(dir));
+    let results = merge::judge_client(alone, results);
+    say(report::report(&results.summary, typed.details));
     if let Some(dir) = &output {
-        let judged = results.write_summary_with(&extension, dir);
+        let judged = results.write_summary(dir);
         measured.and(judged)?;
     }
     let code = exit_code(&results, typed.gate);
@@ -217,9 +209,9 @@ fn verify_workload(typed: &RunArgs, servers: u32) -> anyhow::Result<ExitCode> {
 }
 
 fn merge_files(dir: &Path, gate: GateArgs, details: bool) -> anyhow::Result<ExitCode> {
-    let (results, extension) = merge::merge_extended(dir)?;
-    let written = results.write_with(&extension, dir);
-    say(report::report_with(&results.summary, &extension, details));
+    let results = merge::merge(dir)?;
+    let written = results.write(dir);
+    say(report::report(&results.summary, details));
     written?;
     Ok(ExitCode::from(exit_code(&results, gate)))
 }

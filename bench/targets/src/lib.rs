@@ -40,21 +40,15 @@ mod store;
 mod stores;
 pub mod target;
 mod text;
-#[doc(hidden)]
 pub mod traffic;
 mod update;
 
 pub use access::FAILOVER_TIME;
 pub use address::StoreAddress;
-#[doc(hidden)]
 pub use contract::{Diagnosis, Occasion};
-#[doc(hidden)]
 pub use fault_plan::{FaultPlan, RECOVERY_TIME, SILENCE_LIMIT};
-#[doc(hidden)]
 pub use pipe::MemberInUse;
-#[doc(hidden)]
 pub use run_settings::RunSettings;
-#[doc(hidden)]
 pub use single_commands::{MemberConnection, SingleAnswer};
 pub use store::Fault;
 pub use target::Target;

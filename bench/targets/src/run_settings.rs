@@ -6,7 +6,6 @@ use crate::fault_plan::FaultPlan;
 
 /// The shards of a run, and the commands that it needs.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct RunSettings {
     /// Present if the address lists independent servers: the owner of each partition, by its index in that list.
     pub shards: Option<PartitionMap>,

@@ -10,7 +10,6 @@ use crate::store::{Fault, Reply, StoreProtocol, StoreStream};
 
 /// A server's answer to one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SingleAnswer {
     /// A get has found this value.
     Value(Vec<u8>),
@@ -91,7 +90,6 @@ impl MemberConnection {
 
     /// # Errors
     /// When the connection has failed, and cannot be used again.
-    #[doc(hidden)]
     pub async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<SingleAnswer, Fault> {
         let key = key.into();
         self.0.answer(Operation::Put { key, value }).await

@@ -70,7 +70,6 @@ impl Target {
     }
 
     /// A target for each shard of a run, or one for the whole store.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_run(&self, run: &RunSettings) -> Vec<Self> {
         let hosts_each = if run.shards.is_some() {
@@ -97,7 +96,6 @@ impl Target {
     }
 
     /// `host:port` of each server in the address.
-    #[doc(hidden)]
     #[must_use]
     pub fn hosts(&self) -> &[String] {
         &self.address.endpoint.hosts
@@ -110,7 +108,6 @@ impl Target {
     }
 
     /// Whether the store is to get only printable values.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_text_values(&self) -> bool {
         self.state.access.options.has_text_values
@@ -118,26 +115,22 @@ impl Target {
 
     /// Tries the rules of docs/your-store.md that the occasion asks for. `id` makes the probes' keys unique.
     /// `warn` gets the likely cause of a silence, before the wait goes on.
-    #[doc(hidden)]
     pub async fn try_contract(&self, occasion: Occasion, id: u16, warn: fn(&str)) -> Diagnosis {
         (self.address.kind.try_contract)(Arc::clone(&self.state), occasion, id, warn).await
     }
 
     /// The first feature that the run needs and the store lacks, with its evidence.
-    #[doc(hidden)]
     pub async fn first_unsupported(&self) -> Option<String> {
         (self.address.kind.first_unsupported)(Arc::clone(&self.state)).await
     }
 
     /// The addresses of the servers that all hold the same records, in the order of their numbers.
-    #[doc(hidden)]
     #[must_use]
     pub fn members(&self) -> &[String] {
         &self.state.access.run().members
     }
 
     /// Whether the client itself chooses among the members, and leaves a silent one during a planned fault.
-    #[doc(hidden)]
     #[must_use]
     pub fn chooses_member(&self) -> bool {
         self.state.access.run().has_members
@@ -147,13 +140,11 @@ impl Target {
     ///
     /// # Errors
     /// When no member does within `limit`. The text has each member's reason.
-    #[doc(hidden)]
     pub async fn choose_member(&self, limit: Duration) -> Result<(), Fault> {
         (self.address.kind.choose_member)(Arc::clone(&self.state), limit).await
     }
 
     /// Each member's latest reason in the last search for a member, unless that search has succeeded.
-    #[doc(hidden)]
     #[must_use]
     pub fn search_failure(&self) -> Option<String> {
         self.state.access.search_failure()
@@ -163,7 +154,6 @@ impl Target {
     ///
     /// # Errors
     /// When the store does not within `limit`.
-    #[doc(hidden)]
     pub async fn await_write(&self, limit: Duration) -> Result<(), Fault> {
         (self.address.kind.await_write)(Arc::clone(&self.state), limit).await
     }
@@ -172,34 +162,29 @@ impl Target {
     ///
     /// # Errors
     /// When the member accepts no connection, or no login.
-    #[doc(hidden)]
     pub async fn connect_member(&self, host: &str) -> Result<MemberConnection, Fault> {
         (self.address.kind.connect_member)(Arc::clone(&self.state), host.to_owned()).await
     }
 
     /// Whether a connection has ended with unanswered operations.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_hang_ups(&self) -> bool {
         self.state.last_refusal.has_losses.load(Ordering::Relaxed)
     }
 
     /// The number of connections that the store has closed while they were idle, and that were opened again.
-    #[doc(hidden)]
     #[must_use]
     pub fn idle_closes(&self) -> u64 {
         self.state.idle_closes.load(Ordering::Relaxed)
     }
 
     /// Whether an operation has an unknown outcome, after an error reply or a lost connection.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_unknown_outcomes(&self) -> bool {
         self.has_error_replies() || self.has_hang_ups()
     }
 
     /// Whether an operation has an unknown outcome because the store has answered it with an error.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_error_replies(&self) -> bool {
         self.state
@@ -226,26 +211,15 @@ impl Target {
     ///
     /// # Errors
     /// When a server does not answer.
-    #[doc(hidden)]
     pub async fn ping(&self) -> Result<(), Fault> {
         (self.address.kind.ping)(Arc::clone(&self.state)).await
     }
 
     /// A pipe whose other end serves the client `client_id`, as a server of batchkv would do.
     /// That end works only inside reads, so the task that writes must then try to read.
-    #[doc(hidden)]
+    /// The second value tells which member gives the pipe's answers.
     #[must_use]
     pub fn connect(
-        &self,
-        client_id: [u8; 16],
-    ) -> impl AsyncRead + AsyncWrite + Send + Unpin + use<> {
-        self.connect_observed(client_id).0
-    }
-
-    /// As [`connect`](Self::connect), with the member that gives the pipe's answers.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn connect_observed(
         &self,
         client_id: [u8; 16],
     ) -> (
@@ -276,7 +250,8 @@ impl Target {
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            tokio::spawn(forward(socket, self.connect(client_id)));
+            let (pipe, _member) = self.connect(client_id);
+            tokio::spawn(forward(socket, pipe));
         }
     }
 

@@ -50,7 +50,6 @@ macro_rules! with_best_instructions {
 /// Whether the processor has all features that [`with_best_instructions`] uses.
 #[cfg(target_arch = "x86_64")]
 #[inline]
-#[doc(hidden)]
 pub fn has_avx2_and_bmi() -> bool {
     is_x86_feature_detected!("avx2")
         && is_x86_feature_detected!("bmi1")

@@ -16,7 +16,35 @@ use crate::thread_times::{ThreadTimes, secs};
 /// The reason that the counters cannot be read.
 pub type SampleError = io::Error;
 
-/// Samples the counters of this machine and this process.
+/// The resources that a program has used since its start.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ProgramUse {
+    /// The memory that it has now.
+    pub resident_bytes: u64,
+    /// Its CPU time.
+    pub cpu_secs: f64,
+    /// The part of `cpu_secs` in the kernel.
+    pub system_secs: f64,
+}
+
+impl ProgramUse {
+    /// The resources of this process.
+    ///
+    /// # Errors
+    /// When the kernel's counters cannot be read.
+    pub fn own() -> Result<Self, SampleError> {
+        read("/proc/self/stat", |text| {
+            let process = proc_files::process_stat(text)?;
+            Some(Self {
+                resident_bytes: resident_bytes(&process),
+                cpu_secs: secs(process.cpu_ticks),
+                system_secs: secs(process.system_ticks),
+            })
+        })
+    }
+}
+
+/// Samples the counters of this machine and of one program.
 #[derive(Debug, Default)]
 pub struct Sampler {
     links: LinkCounters,
@@ -29,9 +57,7 @@ pub struct Sampler {
 /// # Errors
 /// When the kernel's counters cannot be read.
 pub fn process_memory_bytes() -> Result<u64, SampleError> {
-    read("/proc/self/stat", |text| {
-        proc_files::process_stat(text).map(|process| resident_bytes(&process))
-    })
+    Ok(ProgramUse::own()?.resident_bytes)
 }
 
 impl Sampler {
@@ -61,46 +87,11 @@ impl Sampler {
     }
 
     /// A row, in the order of [`columns`](Self::columns). Counters run since the machine's or the
-    /// process's start. A counter that this kernel does not have stays 0.
+    /// program's start. A counter that this kernel does not have stays 0.
     ///
     /// # Errors
     /// When the kernel's counters cannot be read.
-    pub fn sample(&mut self) -> Result<Vec<f64>, SampleError> {
-        let (process_memory, ticks, system_ticks) = read("/proc/self/stat", |text| {
-            let process = proc_files::process_stat(text)?;
-            Some((
-                resident_bytes(&process),
-                process.cpu_ticks,
-                process.system_ticks,
-            ))
-        })?;
-        self.sample_with(process_memory, secs(ticks), secs(system_ticks))
-    }
-
-    /// Only for the released driver, which does not know a program's time in the kernel.
-    ///
-    /// # Errors
-    /// When the kernel's counters cannot be read.
-    #[doc(hidden)]
-    pub fn sample_for(
-        &mut self,
-        process_memory: u64,
-        process_secs: f64,
-    ) -> Result<Vec<f64>, SampleError> {
-        self.sample_with(process_memory, process_secs, 0.0)
-    }
-
-    /// As [`sample`](Self::sample), with the resident bytes and the CPU seconds of another program, and their part in the kernel.
-    ///
-    /// # Errors
-    /// When the kernel's counters cannot be read.
-    #[doc(hidden)]
-    pub fn sample_with(
-        &mut self,
-        process_memory: u64,
-        process_secs: f64,
-        process_system_secs: f64,
-    ) -> Result<Vec<f64>, SampleError> {
+    pub fn sample(&mut self, program: ProgramUse) -> Result<Vec<f64>, SampleError> {
         let kernel = kernel_stat()?;
         let memory_used = read("/proc/meminfo", |text| {
             let available = proc_files::memory(text, "MemAvailable").unwrap_or(0);
@@ -119,8 +110,8 @@ impl Sampler {
         row.extend(core_secs(&kernel.all_cores));
         row.extend([
             memory_used as f64,
-            process_memory as f64,
-            process_secs,
+            program.resident_bytes as f64,
+            program.cpu_secs,
             self.links.all.received_bytes as f64,
             self.links.all.sent_bytes as f64,
             self.links.all.received_packets as f64,
@@ -133,7 +124,7 @@ impl Sampler {
         row.extend(kernel.cores.iter().flat_map(core_secs));
         row.push(self.links.without_loopback.received_bytes as f64);
         row.push(self.links.without_loopback.sent_bytes as f64);
-        row.push(process_system_secs);
+        row.push(program.system_secs);
         Ok(row)
     }
 }
@@ -229,7 +220,7 @@ mod tests {
     fn a_row_has_its_columns_and_counters_grow() {
         let columns = Sampler::columns().unwrap();
         let mut sampler = Sampler::default();
-        let [first, second] = [(); 2].map(|()| sampler.sample().unwrap());
+        let [first, second] = [(); 2].map(|()| sampler.sample(ProgramUse::own().unwrap()).unwrap());
         assert_eq!((columns.len(), columns.len()), (first.len(), second.len()));
         for (name, (before, after)) in columns.iter().zip(first.iter().zip(&second)) {
             let gauge = name.contains("memory");

@@ -28,10 +28,8 @@ mod thread_log;
 mod thread_times;
 
 pub use container::Container;
-pub use kernel_counters::{Sampler, file_system, machine, memory_bytes, threads_cpu};
-#[doc(hidden)]
+pub use kernel_counters::{ProgramUse, Sampler, file_system, machine, memory_bytes, threads_cpu};
 pub use process_tree::Descendants;
 pub use resource_series::{Series, Usage};
-#[doc(hidden)]
 pub use thread_log::{ThreadLog, ThreadSampler, ThreadUse};
 pub use thread_times::ThreadTimes;

@@ -89,28 +89,10 @@ pub type IsReady = Arc<dyn Fn() -> bool + Send + Sync>;
 /// Answers requests for ever; `is_ready` is given for server programs. The server accepts every connection at once, even if many
 /// are idle: a supervisor ends a program that does not answer a probe in time.
 ///
+/// `access` decides who may read the metrics. `version` and `commit` are the labels of the metric `batchkv_build_info`.
+///
 /// The future is boxed so that the HTTP server is compiled here, and not again in each program.
 pub fn serve(
-    listener: TcpListener,
-    figures: Figures,
-    is_ready: Option<IsReady>,
-) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    serve_guarded(listener, figures, is_ready, AccessControl::default())
-}
-
-/// [`serve`], for those whom `access` lets in.
-pub fn serve_guarded(
-    listener: TcpListener,
-    figures: Figures,
-    is_ready: Option<IsReady>,
-    access: AccessControl,
-) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    let render = move || text(figures());
-    Box::pin(accept(listener, Arc::new(render), is_ready, access))
-}
-
-/// [`serve_guarded`] with the metric `batchkv_build_info`, whose labels are the program's version and commit.
-pub fn serve_with_version(
     listener: TcpListener,
     figures: Figures,
     is_ready: Option<IsReady>,
@@ -129,7 +111,7 @@ pub fn serve_with_version(
             "The program's version and commit",
             build,
         );
-        text_with(registry, figures())
+        text(registry, figures())
     };
     Box::pin(accept(listener, Arc::new(render), is_ready, access))
 }
@@ -243,15 +225,8 @@ fn answer(
     response
 }
 
-/// The metrics in the OpenMetrics text format.
-///
-/// # Errors
-/// When the encoder fails, which cannot happen with names of letters and underscores.
-pub fn text(metrics: Vec<Metric>) -> Result<String, fmt::Error> {
-    text_with(Registry::default(), metrics)
-}
-
-fn text_with(mut registry: Registry, metrics: Vec<Metric>) -> Result<String, fmt::Error> {
+/// The metrics in the OpenMetrics text format, after those that `registry` has already.
+fn text(mut registry: Registry, metrics: Vec<Metric>) -> Result<String, fmt::Error> {
     registry.register_collector(Box::new(Page(metrics)));
     let mut text = String::new();
     encode(&mut text, &registry)?;
@@ -313,7 +288,14 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let figures: Figures = Arc::new(Vec::new);
-        tokio::spawn(serve(listener, figures, Some(Arc::new(|| true))));
+        tokio::spawn(serve(
+            listener,
+            figures,
+            Some(Arc::new(|| true)),
+            AccessControl::default(),
+            "",
+            "",
+        ));
         let mut idle = Vec::new();
         for _ in 0..300 {
             idle.push(TcpStream::connect(address).await.unwrap());
@@ -343,11 +325,14 @@ mod tests {
             above: 5,
             sum: Duration::from_millis(1),
         };
-        let text = text(vec![
-            metric("connections", Value::Gauge(2)),
-            metric("operations", Value::Counters("kind", vec![("get", 7)])),
-            metric("took_seconds", Value::Durations(durations)),
-        ]);
+        let text = text(
+            Registry::default(),
+            vec![
+                metric("connections", Value::Gauge(2)),
+                metric("operations", Value::Counters("kind", vec![("get", 7)])),
+                metric("took_seconds", Value::Durations(durations)),
+            ],
+        );
         let expected = "# HELP connections Help\n# TYPE connections gauge\nconnections 2\n\
                         # HELP operations Help\n# TYPE operations counter\noperations_total{kind=\"get\"} 7\n\
                         # HELP took_seconds Help\n# TYPE took_seconds histogram\n\

@@ -8,7 +8,6 @@ use crate::thread_times::secs;
 
 /// The descendants of this process at one moment.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Descendants {
     /// Those that have not ended, each after its parent.
     pub ids: Vec<i32>,

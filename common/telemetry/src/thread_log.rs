@@ -122,7 +122,6 @@ pub struct ThreadLog(Vec<Row>);
 
 /// The use of a program's threads in a window, as far as the program ran. Cores are averages.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ThreadUse {
     /// The name of the busiest thread.
     pub busiest_name: String,

@@ -420,7 +420,7 @@ fn serve_metrics(
         .ok()?;
     let (metrics, is_ready) = (Arc::clone(probed), Arc::clone(probed));
     let shown = access.clone();
-    tokio::spawn(batchkv_telemetry::metrics::serve_with_version(
+    tokio::spawn(batchkv_telemetry::metrics::serve(
         listener,
         Arc::new(move || metrics.metrics(&shown)),
         Some(Arc::new(move || is_ready.is_ready())),

@@ -16,7 +16,7 @@ use batchkv_protocol::Refusal;
 use batchkv_server::Observer;
 use batchkv_server::stats::{CloseReason, Snapshot};
 use batchkv_telemetry::kernel_counters::unix_time;
-use batchkv_telemetry::{Sampler, Series, csv_table};
+use batchkv_telemetry::{ProgramUse, Sampler, Series, csv_table};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// Warnings on connections have changing figures, so the log does not omit their repeats.
@@ -392,7 +392,7 @@ impl Resources {
     }
 
     fn row(&mut self) -> anyhow::Result<()> {
-        let row = self.sampler.sample();
+        let row = ProgramUse::own().and_then(|own| self.sampler.sample(own));
         let row = row.context("the kernel's counters cannot be read")?;
         Ok(self.csv.write_all(Series::line(&row).as_bytes())?)
     }

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use batchkv_protocol::operator::MachineUse;
-use batchkv_telemetry::{Container, Sampler, Series, memory_bytes};
+use batchkv_telemetry::{Container, ProgramUse, Sampler, Series, memory_bytes};
 
 /// Measures the use of resources between two readings.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ impl HostLoad {
     fn try_read(&mut self) -> Option<MachineUse> {
         let now = Reading {
             at: Instant::now(),
-            row: self.sampler.sample().ok()?,
+            row: self.sampler.sample(ProgramUse::own().ok()?).ok()?,
             container_cpu_secs: self.container.cpu_secs(),
         };
         let before = self.before.replace(now.clone())?;

@@ -7,12 +7,10 @@ use batchkv_workload::{expected_shares, fingerprint, keys};
 fn spec(prefix: Option<&str>) -> Spec {
     let options = Options {
         records: 100,
+        key_prefix: prefix.map(|it| it.parse().expect("a prefix")),
         ..Options::default()
     };
-    let prefix = prefix.map(|it| it.parse().expect("a prefix"));
-    Spec::new(options)
-        .expect("a workload")
-        .with_key_prefix(prefix)
+    Spec::new(options).expect("a workload")
 }
 
 #[test]

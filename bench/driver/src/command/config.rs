@@ -144,7 +144,7 @@ impl Config {
     /// # Errors
     /// The first flag whose value is not allowed.
     pub(crate) fn new(args: &RunArgs) -> Result<Self, ConfigError> {
-        let spec = spec(args)?.with_value_format(targets::value_format(&args.servers)?);
+        let spec = spec(args)?;
         let threads_max = threads_max(args);
         let load = LoadSize::new(args, &spec, threads_max);
         check_batch_size(load.batch_size, &spec)?;
@@ -498,12 +498,11 @@ fn spec(args: &RunArgs) -> Result<Spec, ConfigError> {
         key_style: args.keys,
         scatter: args.scatter,
         value_sizes: args.value_bytes.clone(),
+        key_prefix: args.key_prefix.clone(),
+        ttl: args.ttl,
+        value_format: targets::value_format(&args.servers)?,
     };
-    let spec = Spec::new(options).map(|it| {
-        it.with_key_prefix(args.key_prefix.clone())
-            .with_ttl(args.ttl)
-    });
-    spec.map_err(|error| match error {
+    Spec::new(options).map_err(|error| match error {
         SpecError::Scatter(ref chooser) => wrong("chooser", chooser, &error),
         _ => wrong("theta", args.theta, error),
     })

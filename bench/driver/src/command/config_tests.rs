@@ -121,7 +121,7 @@ fn clients_with_different_cores_agree_on_the_default_load() {
     );
     assert!(
         agreement("").contains(" window=1 "),
-        "as in released clients"
+        "clients compare this text at the barrier"
     );
     assert_ne!(agreement("--tasks 8"), agreement("--tasks 16"));
 }

@@ -47,26 +47,28 @@ pub(super) fn of_run(
     };
     check_features(args)?;
     check_updates(&target, spec)?;
-    let mut settings = RunSettings::default();
-    if let Some(placement) = &args.shards {
-        let map = shard_map(placement, target.hosts(), spec);
-        settings.shards = Some(map.map_err(|allowed| wrong("shards", placement, allowed))?);
-    }
-    settings.restarted_shards.clone_from(&args.restarted_shards);
-    settings.machines = machines(args);
-    settings.has_deletes = spec.mix().share(Kind::Delete) > 0.0;
-    settings.has_expiry = spec.ttl().is_some();
-    settings.has_conditional_puts = spec.mix().share(Kind::CompareAndSet) > 0.0;
-    settings.only_reads = only_reads(args, spec);
-    settings.overwrites = overwrites(args, spec, load);
-    settings.key_prefix = spec.keys().prefix().unwrap_or_default().to_owned();
-    settings.key_bytes_max = spec.keys().key_bytes_max();
-    settings.value_bytes_max = spec.value_sizes().bytes_max();
-    settings.has_one_connection = args.connections == Some(1);
-    settings.has_other_clients = args.client.clients > 1;
-    settings.members = members(args, &target);
-    settings.has_members = lists_started_members(args, &target);
-    settings.faults.clone_from(&args.fault_secs);
+    let shards = args.shards.as_ref().map(|placement| {
+        shard_map(placement, target.hosts(), spec)
+            .map_err(|allowed| wrong("shards", placement, allowed))
+    });
+    let settings = RunSettings {
+        shards: shards.transpose()?,
+        restarted_shards: args.restarted_shards.clone(),
+        machines: machines(args),
+        has_deletes: spec.mix().share(Kind::Delete) > 0.0,
+        has_expiry: spec.ttl().is_some(),
+        has_conditional_puts: spec.mix().share(Kind::CompareAndSet) > 0.0,
+        only_reads: only_reads(args, spec),
+        overwrites: overwrites(args, spec, load),
+        key_prefix: spec.keys().prefix().unwrap_or_default().to_owned(),
+        key_bytes_max: spec.keys().key_bytes_max(),
+        value_bytes_max: spec.value_sizes().bytes_max(),
+        has_one_connection: args.connections == Some(1),
+        has_other_clients: args.client.clients > 1,
+        members: members(args, &target),
+        has_members: lists_started_members(args, &target),
+        faults: args.fault_secs.clone(),
+    };
     Ok(target.for_run(&settings))
 }
 

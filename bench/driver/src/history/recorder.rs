@@ -15,7 +15,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use batchkv_report::history::history_row::{HistoryRow, PlacedRow, RowOperation, Section, Status};
+use batchkv_report::history::history_row::{HistoryRow, RowOperation, Section, Status};
 use batchkv_report::history::value::ValueId;
 use batchkv_workload::{Floor, WatchList};
 
@@ -63,10 +63,10 @@ pub(crate) struct Recorder {
     paused: bool,
     events_max: usize,
     /// The operations from `open` on wait for the end of their frame. Times are those of this client's clock.
-    events: Vec<PlacedRow>,
+    events: Vec<HistoryRow>,
     open: usize,
     /// The writes without an end. They have no bound, because a missing one could look like a violation.
-    unanswered: Vec<PlacedRow>,
+    unanswered: Vec<HistoryRow>,
     deleted: BTreeSet<u64>,
     left_out: u64,
     cut_nanos: Option<u64>,
@@ -76,9 +76,9 @@ pub(crate) struct Recorder {
 #[derive(Debug, Default)]
 pub(crate) struct WorkerRecording {
     /// The rows for the check of linearizability.
-    pub(crate) events: Vec<PlacedRow>,
+    pub(crate) events: Vec<HistoryRow>,
     /// Writes and deletes of the records that the members' readers ask for.
-    pub(crate) member_writes: Vec<PlacedRow>,
+    pub(crate) member_writes: Vec<HistoryRow>,
     /// The number of operations on sampled records that did not fit into memory.
     pub(crate) left_out: u64,
     /// When the first of them was queued.
@@ -225,9 +225,9 @@ impl Recorder {
         recorded: HistoryOperation,
         sending: SentBatch,
         member: Option<u16>,
-    ) -> PlacedRow {
+    ) -> HistoryRow {
         let HistoryOperation(record, kind, value, position) = recorded;
-        let row = HistoryRow {
+        HistoryRow {
             part: self.part,
             record,
             kind,
@@ -239,14 +239,14 @@ impl Recorder {
             position: position as u32,
             queued_nanos: unix_nanos(sending.queued),
             answered_nanos: None,
-        };
-        PlacedRow::new(row, member)
+            member,
+        }
     }
 
     /// Sets the time of the operations in a frame, which had been read at `now` from `member`.
     pub(crate) fn frame(&mut self, now: Instant, member: Option<u16>) {
         for event in &mut self.events[self.open..] {
-            event.row.answer(unix_nanos(now));
+            event.answer(unix_nanos(now));
             event.member = member;
         }
         self.open = self.events.len();
@@ -270,16 +270,13 @@ impl Recorder {
     pub(crate) fn finish(&mut self) -> WorkerRecording {
         let mut events = mem::take(&mut self.events);
         events.append(&mut self.unanswered);
-        let is_member_write = |it: &&PlacedRow| {
-            let row = &it.row;
+        let is_member_write = |row: &&HistoryRow| {
             row.part == Section::Window
                 && row.kind != RowOperation::Get
                 && self.is_of_members(row.record)
         };
         let member_writes = events.iter().filter(is_member_write).cloned().collect();
-        events.retain(|it| {
-            it.row.status == Status::Unknown || self.is_listed(it.row.part, it.row.record)
-        });
+        events.retain(|it| it.status == Status::Unknown || self.is_listed(it.part, it.record));
         WorkerRecording {
             events,
             member_writes,

@@ -308,7 +308,7 @@ async fn greet_relay(
     options: &ConnectOptions,
     members: &mut Vec<MemberInUse>,
 ) -> Result<Greeting, ConnectError> {
-    let (pipe, member) = target.connect_observed(options.client_id.expect("a run has an id"));
+    let (pipe, member) = target.connect(options.client_id.expect("a run has an id"));
     if !target.members().is_empty() {
         members.push(member);
     }

@@ -262,7 +262,7 @@ fn totals(worker: &Worker, accounts: Vec<(usize, Account)>) -> WorkerTotals {
         accounts,
         checks: stats.checks,
         increments: *worker.updates.audit.borrow(),
-        examples: stats.examples.drain(..).map(|(_, words)| words).collect(),
+        examples: mem::take(&mut stats.examples),
         late: stats.late,
         leftover: stats.leftover,
         written: worker.witness.borrow().written(),

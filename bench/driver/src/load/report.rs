@@ -6,6 +6,7 @@ use batchkv_protocol::PartitionMap;
 use batchkv_report::files::cluster::ClusterFigures;
 use batchkv_report::history::increments::IncrementAudit;
 use batchkv_report::measurement::counts::{Account, Checks};
+use batchkv_report::verdict::Example;
 
 use crate::command::config_error::ConfigError;
 use crate::history::recorder::WorkerRecording;
@@ -62,7 +63,7 @@ pub(crate) struct WorkerTotals {
     pub(crate) accounts: Vec<(usize, Account)>,
     pub(crate) checks: Checks,
     pub(crate) increments: IncrementAudit,
-    pub(crate) examples: Vec<String>,
+    pub(crate) examples: Vec<Example>,
     /// The longest delay after which the worker noticed the end of a second of the window, and when that was.
     pub(crate) late: (Duration, Instant),
     /// Records that it wrote or deleted.

@@ -444,7 +444,13 @@ impl Worker {
         record: u64,
         detail: impl FnOnce() -> String,
     ) -> bool {
-        let words = || format!("{}{}{}", self.record_text(record), kind.words(), detail());
+        let fault = match kind {
+            ExampleKind::Missing => " was there, and is not found",
+            ExampleKind::Refused => " was refused: ",
+            ExampleKind::Unknown => " has an unknown outcome: ",
+            ExampleKind::WrongValue => ": ",
+        };
+        let words = || format!("{}{fault}{}", self.record_text(record), detail());
         self.stats.borrow_mut().example_of(kind, words)
     }
 
@@ -459,7 +465,7 @@ impl Worker {
             .borrow()
             .examples
             .iter()
-            .any(|(_, words)| words.ends_with(&reason));
+            .any(|it| it.text.ends_with(&reason));
         if !is_known && self.example(kind, record, || reason.clone()) {
             self.send(Message::StoreError(reason));
         }

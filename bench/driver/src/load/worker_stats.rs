@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use batchkv_report::measurement::counts::{Checks, Counts, Offered};
 use batchkv_report::measurement::latency::{Latencies, SparseLatencies};
-use batchkv_report::verdict::ExampleKind;
+use batchkv_report::verdict::{Example, ExampleKind};
 
 use crate::load::interval::{Interval, Volume};
 use crate::load::survey::UserRecords;
@@ -92,7 +92,7 @@ pub(crate) struct WorkerStats {
     pub(crate) ended: u64,
     /// From the first to the last request.
     pub(crate) checks: Checks,
-    pub(crate) examples: Vec<(ExampleKind, String)>,
+    pub(crate) examples: Vec<Example>,
     /// The first record of an earlier run that was found.
     pub(crate) leftover: Option<u64>,
     /// The findings of the survey, until they are reported.
@@ -310,10 +310,13 @@ impl WorkerStats {
     /// Keeps the first faults of a kind in words. Returns whether it has kept this one.
     #[cold]
     pub(crate) fn example_of(&mut self, kind: ExampleKind, words: impl FnOnce() -> String) -> bool {
-        let kept = self.examples.iter().filter(|(known, _)| *known == kind);
+        let kept = self.examples.iter().filter(|it| it.kind == kind);
         let is_wanted = kept.count() < EXAMPLES_MAX;
         if is_wanted {
-            self.examples.push((kind, words()));
+            self.examples.push(Example {
+                kind,
+                text: words(),
+            });
         }
         is_wanted
     }

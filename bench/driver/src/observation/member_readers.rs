@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use batchkv_client::connect::ConnectOptions;
-use batchkv_report::history::history_row::{HistoryRow, PlacedRow, RowOperation, Section, Status};
+use batchkv_report::history::history_row::{HistoryRow, RowOperation, Section, Status};
 use batchkv_report::history::member_reads::{MemberFigures, MemberReads};
 use batchkv_workload::{Kind, Stamp};
 use tokio::sync::watch;
@@ -37,7 +37,7 @@ pub(crate) struct MemberReaders {
 #[derive(Debug)]
 pub(crate) struct ReadMembers {
     pub(crate) reads: MemberReads,
-    pub(crate) rows: Vec<PlacedRow>,
+    pub(crate) rows: Vec<HistoryRow>,
 }
 
 impl MemberReaders {
@@ -45,8 +45,10 @@ impl MemberReaders {
     pub(crate) fn start(config: &Arc<Config>, run: u64, hosts: Vec<String>) -> Self {
         let (stop, stopped) = watch::channel(false);
         let start = |(member, address)| {
-            let mut figures = MemberFigures::default();
-            figures.address = address;
+            let figures = MemberFigures {
+                address,
+                ..MemberFigures::default()
+            };
             let mut reader = Reader {
                 config: Arc::clone(config),
                 run,
@@ -70,8 +72,10 @@ impl MemberReaders {
 
     pub(crate) async fn finish(self, config: &Config) -> ReadMembers {
         self.stop.send_replace(true);
-        let mut reads = MemberReads::default();
-        reads.allows_stale = config.allows_stale_members;
+        let mut reads = MemberReads {
+            allows_stale: config.allows_stale_members,
+            ..MemberReads::default()
+        };
         let mut rows = Vec::new();
         for reader in self.readers {
             let reader = reader.await.expect("a reader does not panic");
@@ -88,7 +92,7 @@ struct Reader {
     run: u64,
     member: u16,
     figures: MemberFigures,
-    rows: Vec<PlacedRow>,
+    rows: Vec<HistoryRow>,
     damaged: Option<String>,
 }
 
@@ -206,8 +210,9 @@ impl Reader {
             position: 0,
             queued_nanos: unix_nanos(sent),
             answered_nanos: None,
+            member: Some(self.member),
         };
         row.answer(unix_nanos(Instant::now()));
-        self.rows.push(PlacedRow::new(row, Some(self.member)));
+        self.rows.push(row);
     }
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use batchkv_telemetry::{Sampler, Series};
+use batchkv_telemetry::{ProgramUse, Sampler, Series};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval};
@@ -50,7 +50,7 @@ async fn sample_until(mut sampler: Sampler, mut stopped: oneshot::Receiver<()>) 
             _ = &mut stopped => true,
             _ = ticks.tick() => false,
         };
-        series.push(sampler.sample().ok()?);
+        series.push(sampler.sample(ProgramUse::own().ok()?).ok()?);
         if last {
             return Some(series);
         }

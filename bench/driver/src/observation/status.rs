@@ -80,7 +80,7 @@ pub(crate) async fn open(
     };
     let first = match target {
         Some(target) => {
-            let pipe = target.connect(client_id);
+            let (pipe, _member) = target.connect(client_id);
             greet_over_pipe(pipe, address, &options).await.ok()?
         }
         None => greet_with_thread_times(address, &options).await.ok()?,

@@ -118,7 +118,13 @@ fn with_repeated_values_the_bytes_are_even() {
 #[test]
 fn partitions_are_dealt_by_the_keys_with_their_prefix() {
     let plain = spec("zipf", 0.99, 2_000, "decimal");
-    let prefixed = plain.clone().with_key_prefix("bench:".parse().ok());
+    let prefixed = Spec::new(Options {
+        records: 2_000,
+        key_style: plain.key_style(),
+        key_prefix: "bench:".parse().ok(),
+        ..Options::default()
+    })
+    .unwrap();
     let [own, other] = [&prefixed, &plain]
         .map(|it| imbalance(&expected(&prefixed, &dealt(it, None, "4:64"), 4).unwrap()));
     assert!(own < 1.01 && other > 1.05, "{own} {other}");

@@ -4,18 +4,23 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use batchkv_report::files::Results;
-use batchkv_report::files::extension::SummaryExtension;
+use batchkv_report::files::busiest_threads::one_per_program;
+use batchkv_report::files::conclusion::conclude;
+use batchkv_report::files::counted_window::end_client_after;
 use batchkv_report::files::host::Host;
 use batchkv_report::files::nodes::{NodeSeries, Role};
+use batchkv_report::files::series::Series;
 use batchkv_report::files::summary::{FORMAT_VERSION, Framing, Hottest, ServerFigures, Summary};
 use batchkv_report::files::sums::server_seconds;
 use batchkv_report::history::audit::{Audit, CheckedClient, ClientAudit};
 use batchkv_report::history::increments::IncrementAudit;
+use batchkv_report::history::violation::Violation;
 use batchkv_report::measurement::counts::{Account, Checks, Offered};
-use batchkv_report::measurement::latency::Latencies;
 use batchkv_report::verdict::{
-    ClockFacts, Facts, Judgement, ServerFacts, StaleReads, Stalls, gaps,
+    ClockComparison, Example, ExampleKind, Facts, FailedOperations, Judgement, ObservedServer,
+    StaleReads, Stalls, gaps,
 };
+use batchkv_targets::{RECOVERY_TIME, Target};
 use batchkv_telemetry::Series as Samples;
 use batchkv_workload::{Kind, SkewSample, fingerprint, presence};
 
@@ -24,6 +29,7 @@ use crate::command::config::Config;
 use crate::history::read_sample::{StaleRead, stale_reads};
 use crate::history::write_log::client_audit;
 use crate::load::interval::{Interval, Volume};
+use crate::load::leftovers;
 use crate::run::interval_aggregator::IntervalAggregator;
 use crate::run::recorded_rows;
 use crate::run::run_outcome::RunOutcome;
@@ -37,7 +43,7 @@ pub(crate) fn results(
     config: &Config,
     intervals: &IntervalAggregator,
     outcome: &RunOutcome,
-) -> anyhow::Result<(Results, SummaryExtension)> {
+) -> anyhow::Result<Results> {
     let (start, clock) = (outcome.start_unix_time, outcome.clock);
     let servers = outcome.roster.addresses();
     let (series, latency) = intervals.files(start, servers.len());
@@ -61,17 +67,25 @@ pub(crate) fn results(
     let mut summary = summary(config, window, &facts, per_server)?;
     summary.run = format!("{:016x}", outcome.run);
     summary.cluster = facts.cluster.clone();
-    let part = |node: &NodeSeries| node.part(start, series.secs(), total.counts.ops());
+    let part = |node: &NodeSeries| node.part(start, series.secs() as f64, total.counts.ops());
     summary.nodes = nodes.iter().filter_map(part).collect();
     summary.clock = clock;
-    let latencies = latency.total();
-    summary.take_latencies(&latencies);
+    summary.take_latencies(&latency.total());
     facts.stalls.gaps = gaps(&server_seconds(&summary, &series));
     facts.stalls.longest_secs = longest_wait_secs(&summary);
     facts.latency_us = summary.latency_us;
     facts.answered_apart = answered_apart(&summary);
-    let mut extension = extension(config, outcome, &latencies, stale_read.flatten());
-    let (checked, history) = recorded_rows::histories(config, outcome, &mut extension).unzip();
+    add_failures(config, outcome, &series, &mut summary);
+    summary.busiest_threads = one_per_program(
+        outcome
+            .snapshots
+            .busiest_threads(config.member.client as usize),
+    );
+    summary.violation = stale_read
+        .flatten()
+        .map(|it| violation(config, outcome, it));
+    summary.member_reads = outcome.read_members.as_ref().map(|it| it.reads.clone());
+    let (checked, history) = recorded_rows::histories(config, outcome).unzip();
     summary.linearizability = checked;
     let audit = config.audit.then(|| ClientAudit {
         stamp: summary.stamp(),
@@ -87,9 +101,9 @@ pub(crate) fn results(
     summary.increments = increments
         .reduce(IncrementAudit::plus)
         .filter(|it| it.counters > 0);
-    summary.judge(not_judged());
-    let results = Results {
+    let mut results = Results {
         history,
+        member_history: recorded_rows::member_history(config, outcome),
         audit,
         summary,
         series,
@@ -98,37 +112,38 @@ pub(crate) fn results(
         nodes,
         facts: Some(facts),
     };
-    if config.has_targets() && results.summary.errors + results.summary.unknown_ops > 0 {
-        extension.take_failures(&results.series);
+    if let Some(secs) = intervals.counted_secs {
+        let rate = config.offer.map(|offer| offer.ops_per_sec);
+        end_client_after(&mut results, secs, rate);
     }
-    Ok((results, extension))
+    conclude(&mut results.summary, not_judged());
+    Ok(results)
 }
 
-fn extension(
-    config: &Config,
-    outcome: &RunOutcome,
-    latencies: &Latencies,
-    stale_read: Option<StaleRead>,
-) -> SummaryExtension {
-    let client = config.member.client as usize;
-    let mut extension = SummaryExtension::new(outcome.snapshots.busiest_threads(client), latencies);
-    extension.has_hang_ups = config.targets.iter().any(|it| it.has_hang_ups());
-    extension.has_error_replies = config.targets.iter().any(|it| it.has_error_replies());
-    extension.has_store_failed = outcome.has_store_failed;
-    extension.has_wrong_order = outcome.has_wrong_order;
-    extension.has_partial_audit = outcome.has_partial_audit;
+/// Adds how the store has failed, and its pauses.
+fn add_failures(config: &Config, outcome: &RunOutcome, series: &Series, summary: &mut Summary) {
+    summary.has_hang_ups = config.targets.iter().any(Target::has_hang_ups);
+    summary.has_error_replies = config.targets.iter().any(Target::has_error_replies);
+    summary.has_store_failed = outcome.has_store_failed;
+    summary.has_wrong_order = outcome.has_wrong_order;
+    summary.has_partial_audit = outcome.has_partial_audit;
     for totals in outcome.workers.iter().filter_map(|it| it.faults.as_ref()) {
-        extension
+        summary
             .pauses
             .get_or_insert_default()
             .add_all(&totals.pauses);
     }
-    recorded_rows::add_member_history(config, outcome, &mut extension);
+    if config.has_targets() && summary.errors + summary.unknown_ops > 0 {
+        summary.take_failures(series);
+    }
+}
+
+/// The operations that prove a stale read, by the clock of client 0.
+fn violation(config: &Config, outcome: &RunOutcome, read: StaleRead) -> Violation {
     let key_of = |record| config.spec.keys().key(record).to_string();
     let nanos = |at| unix_nanos(at).saturating_add_signed(outcome.clock.nanos());
     let window_start = (outcome.start_unix_time.max(0.0) * 1e9) as u64;
-    extension.violation = stale_read.map(|it| it.violation(key_of, nanos, window_start));
-    extension
+    read.violation(key_of, nanos, window_start)
 }
 
 /// The records of the client's workers about their acknowledged writes, and the values that they read back.
@@ -210,16 +225,21 @@ fn facts(
     if !config.audit {
         let read_back = read_back(config, outcome);
         checks.replaced = read_back.lost;
-        examples.extend(read_back.examples);
+        examples.extend(read_back.examples.into_iter().map(|text| Example {
+            kind: ExampleKind::WrongValue,
+            text,
+        }));
     }
     let (counts, spec) = (total.counts, &config.spec);
     let (client, tasks) = (config.member.client, config.tasks);
-    let server = |part: &&ServerFigures| ServerFacts {
+    let server = |part: &&ServerFigures| ObservedServer {
         address: part.address.clone(),
         on_client_machine: part.told.and_then(|told| told.on_client_machine),
         busiest_thread: part.told.and_then(|told| told.busiest_thread),
     };
     let asked = asked_at_the_end(servers, outcome.roster.is_of_cluster());
+    let targets = &config.targets;
+    let leftover = outcome.workers.iter().filter_map(|it| it.leftover).min();
     Facts {
         counts,
         mix: *spec.mix(),
@@ -254,7 +274,26 @@ fn facts(
         busiest_worker: outcome.snapshots.busiest_worker(),
         servers: asked.iter().map(server).collect(),
         container_cores: outcome.snapshots.container(),
+        hides_evictions: !config.cache && !targets.iter().all(Target::counts_evictions),
+        has_moved_keys: targets.iter().any(Target::has_moved_keys),
+        // A restart excuses the operations that it cuts off, but no error reply.
+        may_restart: config.reconnects && !targets.iter().any(Target::has_error_replies),
+        leftover: leftover.map(|record| leftovers::found(config, record)),
+        failed_operations: failed_operations(config, outcome),
     }
+}
+
+/// `None` unless another store has recovered from planned faults, and the audit has run.
+fn failed_operations(config: &Config, outcome: &RunOutcome) -> Option<FailedOperations> {
+    if config.faults.is_none() || !config.has_targets() || !config.audit || !outcome.has_read_back {
+        return None;
+    }
+    let totals = || outcome.workers.iter().filter_map(|it| it.faults.as_ref());
+    Some(FailedOperations {
+        planned: totals().map(|it| it.planned_failures).sum(),
+        unplanned: totals().map(|it| it.unplanned_failures).sum(),
+        recovery_secs: RECOVERY_TIME.as_secs(),
+    })
 }
 
 /// Checks the samples of all workers; `None` if the consistency levels allow stale reads.
@@ -289,12 +328,16 @@ fn asked_at_the_end(servers: &[ServerFigures], is_cluster: bool) -> Vec<&ServerF
 }
 
 /// The comparisons with other steady clocks: those of batchkv's servers and of client 0.
-fn clocks(config: &Config, servers: &[ServerFigures], outcome: &RunOutcome) -> Vec<ClockFacts> {
-    let told = |server: &&ServerFigures| ClockFacts {
+fn clocks(
+    config: &Config,
+    servers: &[ServerFigures],
+    outcome: &RunOutcome,
+) -> Vec<ClockComparison> {
+    let told = |server: &&ServerFigures| ClockComparison {
         name: server.address.clone(),
         rate: server.told.and_then(|told| told.clock_rate),
     };
-    let client_0 = ClockFacts {
+    let client_0 = ClockComparison {
         name: "client 0".into(),
         rate: outcome.clock_rate,
     };
@@ -336,7 +379,7 @@ fn summary(
         verified: checks.verified,
         verify_failures: checks.failures(config.load).max(stale_reads),
         errors: checks.errors,
-        unknown_ops: facts.accounts.iter().map(|a| a.unknown.total()).sum(),
+        unknown_ops: facts.unknown_operations(),
         measured_secs: secs as f64,
         pacing: config.pacing(),
         in_progress_mean: each_sec(total.progress_nanos as f64 / 1e9),

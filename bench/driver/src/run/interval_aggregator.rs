@@ -12,7 +12,7 @@ use crate::load::interval::Interval;
 use crate::load::worker_stats::{FinishedSecond, Stage};
 use crate::terminal::grouped;
 
-/// The launcher sets this variable, to get each second's histogram. An older client would refuse a flag.
+/// The launcher sets this variable, to get each second's histogram.
 const HISTOGRAMS_VARIABLE: &str = "BATCHKV_PRINT_HISTOGRAMS";
 
 /// The seconds of the current stage. Those of the measured window are kept for the results.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use batchkv_report::verdict::FailedOperations;
 use batchkv_targets::{FAILOVER_TIME, RECOVERY_TIME, Target};
 
 use super::Run;
@@ -84,29 +83,5 @@ impl Run {
                 }
             }
         }
-    }
-
-    /// `None` unless another store has recovered from planned faults, and the audit has run.
-    pub(super) fn failed_operations(&self) -> Option<FailedOperations> {
-        let config = &self.config;
-        if config.faults.is_none()
-            || !config.has_targets()
-            || !config.audit
-            || !self.outcome.has_read_back
-        {
-            return None;
-        }
-        let mut failed = FailedOperations::default();
-        failed.recovery_secs = RECOVERY_TIME.as_secs();
-        for totals in self
-            .outcome
-            .workers
-            .iter()
-            .filter_map(|it| it.faults.as_ref())
-        {
-            failed.planned += totals.planned_failures;
-            failed.unplanned += totals.unplanned_failures;
-        }
-        Some(failed)
     }
 }

@@ -23,9 +23,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use batchkv_report::files::Results;
-use batchkv_report::files::counted_window::end_client_after;
-use batchkv_report::files::extension::SummaryExtension;
-use batchkv_report::verdict::{MISSES_A_CLIENT, StoreFacts};
+use batchkv_report::verdict::MISSES_A_CLIENT;
 use batchkv_telemetry::metrics;
 use batchkv_version::{COMMIT, VERSION};
 use tokio::net::TcpListener;
@@ -38,7 +36,6 @@ use crate::command::config::Config;
 use crate::command::config_error::ConfigError;
 use crate::load::cluster_stats::DEADLINE;
 use crate::load::control::{Command, SETTLE_TIME};
-use crate::load::leftovers;
 use crate::load::report::Message;
 use crate::load::survey::UserRecords;
 use crate::load::task::CATCH_UP_TIME;
@@ -70,8 +67,6 @@ const STOPPED_TIME: Duration = Duration::from_secs(1);
 /// A run that is over, and not judged yet.
 pub(crate) struct Measured {
     pub(crate) results: Results,
-    pub(crate) extension: SummaryExtension,
-    pub(crate) store: StoreFacts,
     /// Whether a user ended it early.
     pub(crate) interrupted: bool,
 }
@@ -107,8 +102,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
         let exposition = Arc::clone(&run.exposition);
         let figures = move || figures(&exposition);
         let access = config.access.clone();
-        let served =
-            metrics::serve_with_version(listener, Arc::new(figures), None, access, VERSION, COMMIT);
+        let served = metrics::serve(listener, Arc::new(figures), None, access, VERSION, COMMIT);
         tokio::spawn(served);
     }
     if let Err(error) = run.connect().await {
@@ -534,7 +528,6 @@ impl Run {
             ));
         }
         self.diagnose_after_run().await;
-        self.outcome.store.failed_operations = self.failed_operations();
         let mut outcome = self.outcome;
         outcome.has_wrong_order = outcome.wrong_order.is_some();
         outcome.has_store_failed |= outcome.has_wrong_order;
@@ -546,9 +539,7 @@ impl Run {
                 outcome
                     .failures
                     .extend(target.faults(self.config.spec.ttl().is_some()));
-                outcome.store.hides_evictions |= !target.counts_evictions();
             }
-            outcome.store.has_moved_keys |= target.has_moved_keys();
             if target.idle_closes() > 0 {
                 let closes = counted(target.idle_closes() as usize, "idle connection");
                 say(format_args!(
@@ -556,22 +547,8 @@ impl Run {
                 ));
             }
         }
-        // A restart excuses the operations that it cuts off, but no error reply.
-        let has_error_replies = self.config.targets.iter().any(|it| it.has_error_replies());
-        outcome.store.may_restart = self.config.reconnects && !has_error_replies;
-        let found = outcome.workers.iter().filter_map(|worker| worker.leftover);
-        outcome.store.leftover = found
-            .min()
-            .map(|record| leftovers::found(&self.config, record));
-        let (mut results, extension) = results(&self.config, &self.intervals, &outcome)?;
-        if let Some(secs) = self.intervals.counted_secs {
-            let rate = self.config.offer.map(|offer| offer.ops_per_sec);
-            end_client_after(&mut results, secs, rate);
-        }
         Ok(Measured {
-            results,
-            extension,
-            store: outcome.store,
+            results: results(&self.config, &self.intervals, &outcome)?,
             interrupted: outcome.interrupted,
         })
     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
-use batchkv_report::verdict::StoreFacts;
 use batchkv_telemetry::Series as Samples;
 
 use crate::history::recorder::WorkerRecording;
@@ -33,12 +32,11 @@ pub(crate) struct RunOutcome {
     /// The rate of client 0's clock against this client's.
     pub(crate) clock_rate: Option<Rate>,
     pub(crate) snapshots: Snapshots,
-    pub(crate) store: StoreFacts,
     /// Whether all written records, or their sample, were read back.
     pub(crate) has_read_back: bool,
     /// Whether one of `failures` is certainly the store's: it hangs, has not recovered, or has not returned a record.
     pub(crate) has_store_failed: bool,
-    /// See `SummaryExtension::has_wrong_order`.
+    /// See `Summary::has_wrong_order`.
     pub(crate) has_wrong_order: bool,
     /// Whether a time limit has ended the reading back.
     pub(crate) has_partial_audit: bool,

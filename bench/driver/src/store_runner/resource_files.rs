@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use batchkv_targets::StoreAddress;
-use batchkv_telemetry::{Descendants, Sampler, Series, ThreadSampler, csv_table};
+use batchkv_telemetry::{Descendants, ProgramUse, Sampler, Series, ThreadSampler, csv_table};
 
 use crate::observation::sampling::sampler_for;
 
@@ -37,9 +37,11 @@ impl ResourceFiles {
         // The time of a process that ends during the reading can be missed.
         self.cpu_secs = self.cpu_secs.max(store.cpu_secs);
         self.system_secs = self.system_secs.max(store.system_secs);
-        let row =
-            self.sampler
-                .sample_with(store.resident_bytes, self.cpu_secs, self.system_secs)?;
+        let row = self.sampler.sample(ProgramUse {
+            resident_bytes: store.resident_bytes,
+            cpu_secs: self.cpu_secs,
+            system_secs: self.system_secs,
+        })?;
         let written = self.resources.write_all(Series::line(&row).as_bytes());
         written.context("cannot write the store's resources")?;
         let Some((file, sampler)) = &mut self.threads else {

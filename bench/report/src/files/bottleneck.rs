@@ -2,12 +2,12 @@
 
 use std::collections::HashSet;
 
-use serde::Serialize;
-
 use crate::files::bridge_cpu::{self, BridgeCpu};
 use crate::files::busiest_threads::BusiestThread;
+use crate::files::limits::{Bottleneck, ClientLimits, Resource};
 use crate::files::nodes::{NodeUsage, Role};
 use crate::files::server_cpu::ServerCpu;
+use crate::text::percent;
 use crate::verdict::LINK_FULL;
 
 /// A thread or a machine that is busy for a larger part of the time cannot do much more.
@@ -23,38 +23,6 @@ const LOCKED_THREAD_MAX: f64 = 0.7;
 /// Bridges that use a larger part of a full machine's busy time are its bottleneck.
 const BRIDGES_SHARE_MAX: f64 = 0.5;
 const NOTHING_FULL: &str = "neither a full link nor a full CPU";
-
-/// The key `bottleneck` of `summary.json`.
-#[derive(Debug, Serialize)]
-pub(super) struct Bottleneck {
-    pub(super) kind: Resource,
-    /// Completes the words "limited by".
-    pub(super) text: String,
-    /// Whether the store may be faster than this run shows, because it waited for its client.
-    pub(super) client_limits: ClientLimits,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum ClientLimits {
-    Yes,
-    /// A thread of the store may have been full, too.
-    Maybe,
-    No,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Resource {
-    OfferedRate,
-    Link,
-    /// The cores of a machine with several programs.
-    MachineCpu,
-    ServerCpu,
-    ClientCpu,
-    BridgeCpu,
-    Unknown,
-}
 
 /// The use of a run's resources. A thread's use is the part of the window in which it was busy.
 #[derive(Debug, Default)]
@@ -80,12 +48,13 @@ impl Bottleneck {
             kind,
             text,
             client_limits: ClientLimits::No,
+            is_nothing_full: false,
         }
     }
 
     /// More operations in flight would only lengthen the queues of too few connections.
     pub(super) fn with_connections_as_cure(mut self) -> Self {
-        if self.text.starts_with(NOTHING_FULL) {
+        if self.is_nothing_full {
             self.text = format!("{NOTHING_FULL}; more connections may raise the rate");
         }
         self
@@ -261,7 +230,11 @@ impl ResourceUse<'_> {
         } else if self.server_thread_max() > CPU_FULL {
             "an unknown resource: the store's threads were not observed".into()
         } else if is_observed {
-            format!("{NOTHING_FULL}; more operations in flight may raise the rate")
+            let text = format!("{NOTHING_FULL}; more operations in flight may raise the rate");
+            return Bottleneck {
+                is_nothing_full: true,
+                ..Bottleneck::new(Resource::Unknown, text)
+            };
         } else {
             "an unknown resource: not all machines were observed".into()
         };
@@ -280,11 +253,6 @@ fn is_one_core(cores: f64) -> bool {
 
 fn process_cores(node: &NodeUsage) -> f64 {
     node.usage.process_cpu_secs / node.usage.secs
-}
-
-/// The kernel's counters can exceed the whole by a little.
-pub(super) fn percent(part: f64) -> String {
-    format!("{:.0} %", 100.0 * part.min(1.0))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::nodes::{NodeUsage, Role};
 
 /// Averages over the part of the measured window in which the bridge has samples.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct BridgeCpu {
+pub struct BridgeCpu {
     /// The node of its client.
     pub(super) node: String,
     pub(super) user_cores: f64,

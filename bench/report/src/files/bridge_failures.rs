@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::files::extension::SummaryExtension;
+use crate::files::summary::Summary;
 
 pub(super) const RUN_FILE: &str = "run.json";
 const STORE_FAILS: &str = "The store must answer until the end, but it serves neither the client's bridge nor a new one; \
@@ -39,7 +39,7 @@ pub(super) struct Blame {
 
 /// Blames the failed servers, or else the failed bridges: the end of a server may have ended the bridges.
 /// Without either, the recheck's result decides.
-pub(super) fn blame(run_record: &str, of_clients: &SummaryExtension) -> Result<Blame, String> {
+pub(super) fn blame(run_record: &str, of_clients: &Summary) -> Result<Blame, String> {
     let record: RunRecord = serde_json::from_str(run_record).map_err(|error| error.to_string())?;
     for role in ["server", "bridge"] {
         let failures = record.failures.iter();
@@ -83,10 +83,10 @@ mod tests {
     fn failed_puts_of_the_recheck_are_a_finding_unless_the_client_quotes_error_replies() {
         let record = r#"{"failures": [], "recheck": "writes-fail"}"#;
         for (has_error_replies, expected) in [(false, &[WRITES_FAIL][..]), (true, &[])] {
-            let of_clients = SummaryExtension {
+            let of_clients = Summary {
                 has_store_failed: true,
                 has_error_replies,
-                ..SummaryExtension::default()
+                ..Summary::default()
             };
             assert_eq!(blame(record, &of_clients).unwrap().reasons, expected);
         }

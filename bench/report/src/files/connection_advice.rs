@@ -5,9 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
-
-use super::bottleneck::{Bottleneck, CPU_FULL, ClientLimits, Resource, ResourceUse};
+use super::bottleneck::{CPU_FULL, ResourceUse};
+use super::limits::{Bottleneck, ClientLimits, ConnectionAdvice, Resource};
 use super::server_cpu;
 use crate::text::{counted, grouped};
 
@@ -21,14 +20,6 @@ const ADVISED_MAX: usize = 256;
 const WAITING_CORES_MAX: f64 = 0.25;
 /// The settings by which stores tell their threads. By default a client has a connection for each.
 const THREAD_SETTINGS: [&str; 2] = ["io-threads", "num_threads"];
-
-#[derive(Debug, PartialEq, Serialize)]
-pub(super) struct ConnectionAdvice {
-    /// The value of `--connections` to try; null if more are unlikely to help.
-    pub(super) connections: Option<usize>,
-    /// Completes the word "connections".
-    pub(super) text: String,
-}
 
 /// The parts of a summary that describe its load.
 pub(super) struct RunLoad<'a> {

@@ -24,7 +24,7 @@ pub fn end_client_after(results: &mut Results, secs: f64, rate: Option<f64>) {
     let (start, ops) = (results.latency.start_unix_time, summary.counts.ops());
     let nodes = results.nodes.iter();
     summary.nodes = nodes
-        .filter_map(|node| node.part_within(start, secs, ops))
+        .filter_map(|node| node.part(start, secs, ops))
         .collect();
     if let (Some(offered), Some(rate)) = (&mut summary.offered, rate) {
         offered.intended = (rate * secs).round() as u64;

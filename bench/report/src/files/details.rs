@@ -1,36 +1,35 @@
 //! All that a summary says, for people: `--details`. docs/results.md explains the terms.
 
-use crate::files::bottleneck::percent;
-use crate::files::extension::SummaryExtension;
 use crate::files::lines::Lines;
 use crate::files::nodes::Role;
 use crate::files::overview;
 use crate::files::summary::Summary;
 use crate::files::verdict_lines;
+use crate::text::percent;
 use crate::text::{counted, grouped};
 use crate::verdict::CheckedRule;
 
 /// Writes all that is known of a run.
-pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
+pub(super) fn write(summary: &Summary, lines: &mut Lines) {
     verdict_lines::write_all(summary, lines);
-    overview::violation(extension, lines);
+    overview::violation(summary, lines);
     overview::operations(summary, lines);
-    overview::failures(extension, lines);
-    latency(summary, extension, lines);
-    overview::bottleneck(summary, extension, lines);
+    overview::failures(summary, lines);
+    latency(summary, lines);
+    overview::bottleneck(summary, lines);
     overview::checks(summary, lines);
-    overview::member_reads(extension, lines);
+    overview::member_reads(summary, lines);
     histories(summary, lines);
     overview::deployment(summary, lines);
     servers(summary, lines);
     answers(summary, lines);
     cluster(summary, lines);
-    nodes(summary, extension, lines);
+    nodes(summary, lines);
     checked(summary, lines);
     circumstances(summary, lines);
 }
 
-fn latency(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
+fn latency(summary: &Summary, lines: &mut Lines) {
     let (Some(total), Some(parts)) = (summary.latency_us, summary.latency_parts_us) else {
         return;
     };
@@ -48,8 +47,8 @@ fn latency(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
     let known = rows
         .into_iter()
         .filter_map(|(name, part)| Some((name.to_owned(), part?)));
-    let kinds = extension
-        .kinds()
+    let kinds = summary
+        .kind_latencies()
         .map(|(kind, total)| (format!("    {kind}"), total));
     for (name, part) in known.chain(kinds) {
         let cells = [part.mean, part.p50, part.p90, part.p99, part.p999, part.max];
@@ -194,7 +193,7 @@ fn cluster(summary: &Summary, lines: &mut Lines) {
     }
 }
 
-fn nodes(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
+fn nodes(summary: &Summary, lines: &mut Lines) {
     for node in &summary.nodes {
         let usage = &node.usage;
         let role = match node.role {
@@ -213,25 +212,22 @@ fn nodes(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
         );
         lines.add("node", text);
     }
-    let [clients, servers] = [
-        summary.busiest_worker,
-        summary.busiest_server_thread(extension),
-    ]
-    .map(|part| part.map_or("unknown".into(), |part| format!("{:.0} %", 100.0 * part)));
+    let [clients, servers] = [summary.busiest_worker, summary.busiest_server_thread()]
+        .map(|part| part.map_or("unknown".into(), |part| format!("{:.0} %", 100.0 * part)));
     let text = format!(
         "busy for {clients} of the measured window on the clients, {servers} on the servers"
     );
     lines.add("threads", text);
-    for thread in &extension.busiest_threads {
+    for thread in &summary.busiest_threads {
         lines.add(
             "",
             format!("{}, {}", thread.in_words(), percent(thread.busy)),
         );
     }
-    for server in &extension.server_cpu {
+    for server in &summary.server_cpu {
         lines.add("server CPU", server.in_words());
     }
-    for bridge in &extension.bridge_cpu {
+    for bridge in &summary.bridge_cpu {
         lines.add("bridge CPU", bridge.in_words());
     }
 }

@@ -21,14 +21,16 @@ pub(super) const MEMBER_HISTORY_FILE: &str = "member_history.csv";
 /// A client's only, with --audit.
 pub const AUDIT_FILE: &str = "audit.json";
 
-/// All but `latency.csv` and `member_history.csv`: the length is a part of the released type.
-pub const ALL: [&str; 7] = [
+/// All files that a client or a merge writes.
+const ALL: &[&str] = &[
     SUMMARY_FILE,
     SERIES_FILE,
     LATENCY_FILE,
+    PERCENTILES_FILE,
     NODES_FILE,
     RESOURCES_FILE,
     HISTORY_FILE,
+    MEMBER_HISTORY_FILE,
     AUDIT_FILE,
 ];
 
@@ -52,10 +54,7 @@ pub fn prepare(dir: &Path) -> io::Result<()> {
     let written = fs::write(&probe, "?\n");
     remove(&probe)?;
     written.map_err(|error| named(dir, error))?;
-    for name in ALL
-        .into_iter()
-        .chain([PERCENTILES_FILE, MEMBER_HISTORY_FILE])
-    {
+    for name in ALL {
         remove(&dir.join(name))?;
         remove(&aside(dir, name))?;
     }
@@ -117,7 +116,7 @@ mod tests {
     fn an_earlier_runs_files_go_and_others_stay() {
         let dir = std::env::temp_dir().join(format!("batchkv-files-{}", std::process::id()));
         fs::create_dir_all(&dir).unwrap();
-        for name in ALL.into_iter().chain([PERCENTILES_FILE, "mine.txt"]) {
+        for name in ALL.iter().chain(&["mine.txt"]) {
             put(&dir, name, b"old").unwrap();
         }
         fs::write(aside(&dir, SUMMARY_FILE), "cut off").unwrap();

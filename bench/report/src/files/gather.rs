@@ -6,13 +6,11 @@ use std::path::{Path, PathBuf};
 
 use batchkv_telemetry::{Series as Samples, csv_table};
 
-use crate::files::directory::{HISTORY_FILE, MEMBER_HISTORY_FILE, ReadError, SUMMARY_FILE, parse};
-use crate::files::extension::SummaryExtension;
+use crate::files::Results;
+use crate::files::directory::{ReadError, parse};
 use crate::files::nodes::{NodeSeries, Role};
 use crate::files::store_name;
 use crate::files::summary::Summary;
-use crate::files::{Results, unstamped};
-use crate::history::history_row::{from_placed_csv, members_from_csv};
 use crate::measurement::counts::Kinds;
 
 /// A server's statistics are in a file of this name, behind it the node's.
@@ -25,31 +23,16 @@ pub(super) struct Client {
     /// The directory's name, `client-node1`.
     pub(super) name: String,
     pub(super) results: Results,
-    pub(super) extension: SummaryExtension,
     /// A file that is of another run or client, in words.
     pub(super) foreign: Option<String>,
 }
 
 impl Client {
     fn read(run_dir: &Path, name: &str) -> Result<Self, ReadError> {
-        let dir = run_dir.join(name);
-        let summary = parse(&dir, SUMMARY_FILE, Summary::parse)?;
-        let (results, foreign) = Results::read_beside(summary, &dir)?;
-        let mut extension = parse(&dir, SUMMARY_FILE, SummaryExtension::from_json)?;
-        if results.history.is_some() {
-            let members = parse(&dir, HISTORY_FILE, |text| members_from_csv(unstamped(text)));
-            extension.history_members = members?;
-        }
-        if extension.member_reads.is_some() || dir.join(MEMBER_HISTORY_FILE).exists() {
-            let rows = parse(&dir, MEMBER_HISTORY_FILE, |text| {
-                from_placed_csv(unstamped(text))
-            });
-            extension.member_history = Some(rows?);
-        }
+        let (results, foreign) = Results::read(&run_dir.join(name))?;
         Ok(Self {
             name: name.into(),
             results,
-            extension,
             foreign,
         })
     }

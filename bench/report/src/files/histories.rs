@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use batchkv_workload::{KeyBuf, KeyStyle};
 
-use super::extension::SummaryExtension;
 use super::gather::Client;
 use super::summary::Summary;
 use crate::history::audit::{self, Audit, CheckedClient};
-use crate::history::linearizability::{ClientHistory, Linearizability, PlacedHistory};
+use crate::history::linearizability::{ClientHistory, Linearizability};
 use crate::history::member_reads::{MemberReads, MemberRows};
 use crate::history::violation::Violation;
 
@@ -32,13 +31,15 @@ impl CheckedHistories {
             audit: joined_audit(clients),
             member_reads: clients
                 .iter()
-                .find_map(|it| it.extension.member_reads.clone()),
+                .find_map(|it| it.results.summary.member_reads.clone()),
             ..Self::default()
         };
         if is_complete {
             checked.check(clients);
         }
-        let sampled = clients.iter().find_map(|it| it.extension.violation.clone());
+        let sampled = clients
+            .iter()
+            .find_map(|it| it.results.summary.violation.clone());
         checked.other_violation = checked.other_violation.take().or(sampled);
         checked
     }
@@ -47,8 +48,8 @@ impl CheckedHistories {
         let key_of = keys(&clients[0].results.summary);
         let window_start = clients[0].results.latency.start_nanos();
         if let Some(linearizability) = &mut self.linearizability {
-            let histories: Vec<_> = clients.iter().filter_map(placed_history).collect();
-            self.other_violation = linearizability.check_placed(&histories, &key_of, window_start);
+            let histories: Vec<_> = clients.iter().filter_map(history).collect();
+            self.other_violation = linearizability.check(&histories, &key_of, window_start);
         }
         if let Some(audit) = &mut self.audit {
             let witnessed: Vec<_> = clients.iter().filter_map(witnessed).collect();
@@ -64,11 +65,11 @@ impl CheckedHistories {
     }
 
     /// Puts the results into the summary.
-    pub(super) fn store(&self, summary: &mut Summary, extension: &mut SummaryExtension) {
+    pub(super) fn store(&self, summary: &mut Summary) {
         summary.linearizability.clone_from(&self.linearizability);
         summary.audit.clone_from(&self.audit);
-        extension.member_reads.clone_from(&self.member_reads);
-        extension.violation = self
+        summary.member_reads.clone_from(&self.member_reads);
+        summary.violation = self
             .other_violation
             .clone()
             .or(self.member_violation.clone());
@@ -107,26 +108,20 @@ fn witnessed(client: &Client) -> Option<CheckedClient<'_>> {
     })
 }
 
-fn placed_history(client: &Client) -> Option<PlacedHistory<'_>> {
+fn history(client: &Client) -> Option<ClientHistory<'_>> {
     let summary = &client.results.summary;
-    let history = ClientHistory {
+    Some(ClientHistory {
         client: &client.name,
         rows: client.results.history.as_ref()?,
         bound_nanos: bound_nanos(summary),
         cut_nanos: summary.linearizability.as_ref()?.cut_nanos,
-    };
-    let members = &client.extension.history_members;
-    Some(PlacedHistory { history, members })
+    })
 }
 
 fn member_rows(client: &Client) -> MemberRows<'_> {
     MemberRows {
         client: &client.name,
-        rows: client
-            .extension
-            .member_history
-            .as_deref()
-            .unwrap_or_default(),
+        rows: client.results.member_history.as_deref().unwrap_or_default(),
         bound_nanos: bound_nanos(&client.results.summary),
     }
 }
@@ -135,8 +130,11 @@ fn member_rows(client: &Client) -> MemberRows<'_> {
 fn keys(summary: &Summary) -> impl Fn(u64) -> String {
     let prefix = summary.workload.get("key_prefix");
     let prefix = prefix.map_or("", String::as_str);
-    let key = key_of(key_style(&summary.workload));
-    move |record| format!("{prefix}{}", key(record))
+    let style = key_style(&summary.workload);
+    move |record| {
+        let key = KeyBuf::new(style, record);
+        format!("{prefix}{}", String::from_utf8_lossy(key.as_bytes()))
+    }
 }
 
 /// How the workload calls keys.
@@ -145,11 +143,6 @@ fn key_style(workload: &BTreeMap<String, String>) -> KeyStyle {
     style
         .and_then(|style| style.parse().ok())
         .unwrap_or_default()
-}
-
-/// How the key of a record is called.
-pub fn key_of(style: KeyStyle) -> impl Fn(u64) -> String {
-    move |record| String::from_utf8_lossy(KeyBuf::new(style, record).as_bytes()).into_owned()
 }
 
 fn bound_nanos(summary: &Summary) -> u64 {

@@ -8,11 +8,7 @@ use crate::verdict::{Machine, is_store_on_loopback};
 
 /// The machines of a run. A client and the servers that it has found on its own machine have one entry, if the samples of both
 /// are there.
-pub(super) fn machines(
-    clients: &[Client],
-    summary: &Summary,
-    bridges: &[BridgeCpu],
-) -> Vec<Machine> {
+pub(super) fn machines(clients: &[Client], summary: &Summary) -> Vec<Machine> {
     let here: Vec<bool> = summary.per_server.iter().filter_map(is_here).collect();
     let is_local = !here.is_empty() && !here.contains(&false);
     let mut machines: Vec<(Option<usize>, Vec<&NodeUsage>)> = Vec::new();
@@ -41,7 +37,9 @@ pub(super) fn machines(
         usage: None,
         own_cores: 0.0,
     });
-    let seen = machines.iter().map(|(_, nodes)| machine(nodes, bridges));
+    let seen = machines
+        .iter()
+        .map(|(_, nodes)| machine(nodes, &summary.bridge_cpu));
     seen.chain(unseen).collect()
 }
 

@@ -10,53 +10,38 @@ use std::mem;
 use std::path::Path;
 
 use crate::files::Results;
-use crate::files::bridge_cpu::BridgeCpu;
-use crate::files::busiest_threads::BusiestThread;
+use crate::files::busiest_threads::one_per_program;
 use crate::files::cluster::ClusterFigures;
+use crate::files::conclusion::conclude;
 use crate::files::counted_window::{excuse_short_window, is_counted, whole_seconds};
 use crate::files::deployment::{Deployment, has_only_clients};
 use crate::files::directory::{DEPLOYMENT_FILE, ReadError, SUMMARY_FILE, parse};
-use crate::files::extension::{SummaryExtension, launcher_keys};
 use crate::files::gather::{
     Client, MergeError, ServerTotals, read_clients, read_nodes, read_servers,
 };
 use crate::files::histories::CheckedHistories;
-pub use crate::files::histories::key_of;
 use crate::files::machines::machines;
 use crate::files::series::{Row, Series};
-use crate::files::summary::{ServerFigures, Summary};
+use crate::files::summary::{ServerFigures, Summary, launcher_keys};
 use crate::files::sums::{merge_latency, merge_series, merge_summaries};
 use crate::files::{bridge_failures, gather_cpu, store_name};
 use crate::history::linearizability::Linearizability;
 use crate::measurement::counts::Account;
 use crate::measurement::latency::{Latencies, LatencyPart};
 use crate::verdict::{
-    Judgement, LatencyFacts, MemberFacts, PLANNED_FAULTS, RunFacts, ServedFacts, StoreFacts,
-    UNCHECKED_OF_STORES, Window, counts_do_not_fit, is_of_a_client, judge, judge_latencies,
-    judge_members, judge_run,
+    Judgement, PLANNED_FAULTS, RunFacts, ServedRate, UNCHECKED_OF_STORES, Window,
+    counts_do_not_fit, is_of_a_client, judge, judge_one_of_several, judge_run,
 };
 
 /// On a busy machine a server is asked for its counts up to so late. In shorter windows that hides every difference.
 const ASKED_LATE_SECS: f64 = 0.5;
 const COUNTED_SECS_MIN: f64 = 10.0;
 
-/// As [`merge_extended`], for the released functions that take no extension.
-///
-/// # Errors
-/// Those of [`merge_extended`].
-pub fn merge(dir: &Path) -> Result<Results, MergeError> {
-    let (mut results, extension) = merge_extended(dir)?;
-    results
-        .summary
-        .set_busiest_threads(extension.busiest_threads);
-    Ok(results)
-}
-
 /// Merges the files in `dir`; nothing is written.
 ///
 /// # Errors
 /// When the directory cannot be read, or no client's results can.
-pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeError> {
+pub fn merge(dir: &Path) -> Result<Results, MergeError> {
     let mut faults = Vec::new();
     let clients = read_clients(dir, &mut faults)?;
     let servers = read_servers(dir, &mut faults)?;
@@ -72,26 +57,30 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     let nodes = read_nodes(dir, &clients, &summary, &mut faults)?;
     let start = latency.start_unix_time;
     for (node, ops) in &nodes {
-        let within_window = node.part_within(start, summary.measured_secs, *ops);
+        let within_window = node.part(start, summary.measured_secs, *ops);
         summary.nodes.extend(within_window);
     }
     let series_of_nodes = nodes.iter().map(|(node, _)| node);
     let (server_cpu, store_threads) =
         gather_cpu::read(dir, &summary, series_of_nodes, start, &mut faults);
-    let mut extension = merge_extensions(dir, &clients, &store_threads, &series, &latencies);
-    extension.server_cpu = server_cpu;
+    let mut threads = mem::take(&mut summary.busiest_threads);
+    threads.extend_from_slice(&store_threads);
+    summary.busiest_threads = one_per_program(threads);
+    summary.server_cpu = server_cpu;
     if summary.is_bridged() {
         let secs = summary.measured_secs;
-        extension.bridge_cpu = gather_cpu::read_bridges(dir, &clients, start, secs, &mut faults);
+        summary.bridge_cpu = gather_cpu::read_bridges(dir, &clients, start, secs, &mut faults);
     }
     let histories = CheckedHistories::of(&clients, missing_clients(&clients).is_none());
-    histories.store(&mut summary, &mut extension);
+    histories.store(&mut summary);
     summary.events = events(dir);
+    // The first merge finds no summary.
+    summary.launcher_keys = parse(dir, SUMMARY_FILE, launcher_keys).unwrap_or_default();
     summary.deployment = parse(dir, DEPLOYMENT_FILE, Deployment::from_json).ok();
     count_incoming_links(&mut summary);
     let mut judgement = of_the_clients(&clients);
     if summary.is_bridged() {
-        name_failed_programs(dir, &mut judgement, &mut extension);
+        name_failed_programs(dir, &mut judgement, &mut summary);
     }
     if store_threads.len() >= summary.per_server.len() {
         let busy: Vec<f64> = store_threads.iter().map(|it| it.busy).collect();
@@ -109,55 +98,28 @@ pub fn merge_extended(dir: &Path) -> Result<(Results, SummaryExtension), MergeEr
     let facts = RunFacts {
         misfits: misfits(&clients, &servers),
         windows: clients.iter().map(window).collect(),
-        ..run_facts(&clients, &series, &summary, &extension.bridge_cpu)
+        ..run_facts(&clients, &series, &latencies, &summary, &histories)
     };
-    judgement.add(judge_together(&facts, &histories));
-    judgement.add(judge_latencies(&latency_facts(&summary, &latencies)));
+    judgement.add(judge_run(&facts));
     excuse_short_window(&mut judgement, &summary);
-    summary.judge(judgement);
-    let results = Results {
+    conclude(&mut summary, judgement);
+    Ok(Results {
         summary,
         series,
         latency,
         resources: None,
         history: None,
+        member_history: None,
         audit: None,
         facts: None,
         nodes: nodes.into_iter().map(|(node, _)| node).collect(),
-    };
-    Ok((results, extension))
-}
-
-fn merge_extensions(
-    dir: &Path,
-    clients: &[Client],
-    store_threads: &[BusiestThread],
-    series: &Series,
-    latencies: &Latencies,
-) -> SummaryExtension {
-    let threads = clients.iter().flat_map(|it| &it.extension.busiest_threads);
-    let threads = threads.chain(store_threads).cloned().collect();
-    let mut extension = SummaryExtension::new(threads, latencies);
-    extension.has_hang_ups = clients.iter().any(|it| it.extension.has_hang_ups);
-    extension.has_error_replies = clients.iter().any(|it| it.extension.has_error_replies);
-    extension.has_store_failed = clients.iter().any(|it| it.extension.has_store_failed);
-    extension.has_wrong_order = clients.iter().any(|it| it.extension.has_wrong_order);
-    extension.has_partial_audit = clients.iter().any(|it| it.extension.has_partial_audit);
-    if clients.iter().any(|it| it.extension.failed_share.is_some()) {
-        extension.take_failures(series);
-    }
-    for pauses in clients.iter().filter_map(|it| it.extension.pauses.as_ref()) {
-        extension.pauses.get_or_insert_default().add_all(pauses);
-    }
-    // The first merge finds no summary.
-    extension.launcher_keys = parse(dir, SUMMARY_FILE, launcher_keys).unwrap_or_default();
-    extension
+    })
 }
 
 /// Makes the failures of servers or bridges the first findings. The clients' own failures follow from them.
-fn name_failed_programs(dir: &Path, judgement: &mut Judgement, extension: &mut SummaryExtension) {
+fn name_failed_programs(dir: &Path, judgement: &mut Judgement, summary: &mut Summary) {
     let blame = parse(dir, bridge_failures::RUN_FILE, |record| {
-        bridge_failures::blame(record, extension)
+        bridge_failures::blame(record, summary)
     });
     let blame = match blame {
         Ok(blame) => blame,
@@ -167,7 +129,7 @@ fn name_failed_programs(dir: &Path, judgement: &mut Judgement, extension: &mut S
     };
     if blame.is_on_bridges {
         // The bridges explain that answers were missing, but not a wrong order.
-        extension.has_store_failed = extension.has_wrong_order;
+        summary.has_store_failed = summary.has_wrong_order;
     }
     let of_clients = mem::take(&mut judgement.findings);
     for reason in blame.reasons {
@@ -187,91 +149,50 @@ fn count_incoming_links(summary: &mut Summary) {
     }
 }
 
-fn latency_facts<'a>(summary: &Summary, latencies: &'a Latencies) -> LatencyFacts<'a> {
-    LatencyFacts {
-        totals: latencies.of(LatencyPart::Total),
-        window_secs: summary.measured_secs,
-        is_open_loop: summary.offered.is_some(),
-    }
-}
-
 /// Judges a client's measurements after they are written, so that a faulty rule cannot lose them. [`merge`] judges what
 /// several clients have in common.
-pub fn judge_client(alone: bool, results: Results) -> Results {
-    judge_client_with(alone, results, &StoreFacts::default())
-}
-
-/// As [`judge_client`], with what the client has learned of its store.
-pub fn judge_client_with(alone: bool, results: Results, store: &StoreFacts) -> Results {
-    judge_client_extended(alone, results, &mut SummaryExtension::default(), store)
-}
-
-/// As [`judge_client_with`]. It also checks the reads of members in `extension`, and puts a violation there.
-pub fn judge_client_extended(
-    alone: bool,
-    results: Results,
-    extension: &mut SummaryExtension,
-    store: &StoreFacts,
-) -> Results {
-    let mut clients = [Client {
+pub fn judge_client(is_alone: bool, results: Results) -> Results {
+    let mut judgement = results.facts.as_ref().map(judge).unwrap_or_default();
+    let mut summary = results.summary.clone();
+    let clients = [Client {
         name: "the client".into(),
         results,
-        extension: mem::take(extension),
         foreign: None,
     }];
-    let mut summary = clients[0].results.summary.clone();
-    let mut judgement = clients[0]
-        .results
-        .facts
-        .as_ref()
-        .map(judge)
-        .unwrap_or_default();
-    store.sharpen(&mut judgement);
-    if alone {
-        let histories = CheckedHistories::of(&clients, missing_clients(&clients).is_none());
-        histories.store(&mut summary, &mut clients[0].extension);
-        let facts = run_facts(&clients, &clients[0].results.series, &summary, &[]);
-        judgement.add(judge_together(&facts, &histories));
-    } else {
-        judgement.add(judge_run(None));
-        judgement.add(judge_members(None));
+    let mut histories = CheckedHistories::default();
+    if is_alone {
+        histories = CheckedHistories::of(&clients, missing_clients(&clients).is_none());
+        histories.store(&mut summary);
     }
-    let [client] = clients;
-    let latencies = client.results.latency.total();
-    judgement.add(judge_latencies(&latency_facts(&summary, &latencies)));
+    let Results {
+        series, latency, ..
+    } = &clients[0].results;
+    let facts = run_facts(&clients, series, &latency.total(), &summary, &histories);
+    judgement.add(if is_alone {
+        judge_run(&facts)
+    } else {
+        judge_one_of_several(&facts)
+    });
     excuse_short_window(&mut judgement, &summary);
-    summary.judge(judgement);
-    *extension = client.extension;
+    conclude(&mut summary, judgement);
+    let [client] = clients;
     Results {
         summary,
         ..client.results
     }
 }
 
-/// Applies the rules for all clients together.
-fn judge_together(facts: &RunFacts, histories: &CheckedHistories) -> Judgement {
-    let mut judgement = judge_run(Some(facts));
-    let linearizability = histories.linearizability.as_ref();
-    judgement.note_deleted_records(linearizability.map_or(0, Linearizability::deleted_records));
-    let members = histories.member_reads.as_ref().map(|reads| MemberFacts {
-        reads,
-        violation: histories.member_violation.as_ref(),
-    });
-    judgement.add(judge_members(members.as_ref()));
-    judgement
-}
-
 /// The gets of the members' readers. The servers count them, and the clients' figures leave them out.
 fn reader_gets(clients: &[Client]) -> u64 {
     let reads = clients
         .iter()
-        .filter_map(|it| it.extension.member_reads.as_ref());
+        .filter_map(|it| it.results.summary.member_reads.as_ref());
     reads.map(|reads| reads.sent()).sum()
 }
 
 /// The events that run-cluster.sh has added to an earlier summary of this run.
 fn events(dir: &Path) -> Option<serde_json::Value> {
-    parse(dir, SUMMARY_FILE, Summary::parse).ok()?.events
+    parse(dir, SUMMARY_FILE, Summary::from_json).ok()?.events
 }
 
 /// What the clients have found. What all of them say is said once.
@@ -398,8 +319,9 @@ fn window(client: &Client) -> Window {
 fn run_facts(
     clients: &[Client],
     series: &Series,
+    latencies: &Latencies,
     summary: &Summary,
-    bridges: &[BridgeCpu],
+    checked: &CheckedHistories,
 ) -> RunFacts {
     let histories = summary.linearizability.as_ref();
     RunFacts {
@@ -410,19 +332,25 @@ fn run_facts(
             .map(Row::ops)
             .collect(),
         windows: Vec::new(),
+        measured_secs: summary.measured_secs,
+        is_open_loop: summary.offered.is_some(),
+        latency_nanos: latencies.of(LatencyPart::Total).clone(),
         littles_law_ratio: summary.littles_law_ratio,
         histories: histories.map(Linearizability::ordered_operations),
         violation: histories.and_then(Linearizability::violation),
+        deleted_records: histories.map_or(0, Linearizability::deleted_records),
+        member_reads: checked.member_reads.clone(),
+        member_violation: checked.member_violation.clone(),
         audit: summary.audit.clone(),
         increments: summary.increments,
-        machines: machines(clients, summary, bridges),
+        machines: machines(clients, summary),
         has_emulated_links: summary.testbed().is_some(),
         served: served(summary, reader_gets(clients)),
     }
 }
 
 /// The servers' own counts of the window. There are none after resent requests or lost connections.
-fn served(summary: &Summary, reader_gets: u64) -> Vec<ServedFacts> {
+fn served(summary: &Summary, reader_gets: u64) -> Vec<ServedRate> {
     let has_retries = { summary.cluster.as_ref() }.is_some_and(ClusterFigures::has_retries);
     let is_long = summary.measured_secs >= COUNTED_SECS_MIN;
     // The servers' counts are of one client's window, and in a run by count each client has its own.
@@ -437,7 +365,7 @@ fn served(summary: &Summary, reader_gets: u64) -> Vec<ServedFacts> {
         (summary.in_progress_mean + reader_gets as f64) / summary.measured_secs.max(1.0);
     let served = |part: &ServerFigures| {
         let answered = each * part.ops_per_sec;
-        Some(ServedFacts {
+        Some(ServedRate {
             address: part.address.clone(),
             answered,
             served: part.told?.served_per_sec?,

@@ -187,8 +187,7 @@ fn a_run_by_count_lasts_until_its_slowest_client_ends() {
 fn a_second_merge_keeps_the_keys_that_the_launcher_added() {
     let run = Run::new("launcher-keys");
     let merged = || {
-        let (results, extension) = merge_extended(&run.0).unwrap();
-        results.write_with(&extension, &run.0).unwrap();
+        run.merge().write(&run.0).unwrap();
         let text = fs::read_to_string(run.0.join(SUMMARY_FILE)).unwrap();
         serde_json::from_str::<serde_json::Value>(&text).unwrap()
     };

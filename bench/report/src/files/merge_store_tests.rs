@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::tests::Run;
 use super::*;
-use crate::files::report::report_with;
+use crate::files::report::report;
 use crate::files::summary::tests::example;
 use crate::verdict::{good, judge};
 
@@ -52,7 +52,7 @@ impl StoreRun {
         }
         let mut facts = good();
         facts.servers[0].busiest_thread = None;
-        summary.judge(judge(&facts));
+        conclude(summary, judge(&facts));
         run.write_client(0, &results);
         fs::write(run.0.join("resources-node0.csv"), self.resources()).unwrap();
         fs::write(run.0.join("threads-node0.csv"), self.thread_log()).unwrap();
@@ -92,9 +92,9 @@ impl StoreRun {
 
 /// The printed summary, and `summary.json`.
 fn merged(run: &Run) -> (String, Value) {
-    let (results, extension) = merge_extended(&run.0).unwrap();
-    let json = results.summary.to_json_with(&extension);
-    let text = report_with(&results.summary, &extension, false);
+    let summary = run.merge().summary;
+    let json = summary.to_json();
+    let text = report(&summary, false);
     (text, serde_json::from_str(&json).unwrap())
 }
 

@@ -95,7 +95,7 @@ impl Run {
 fn find(results: &mut Results, rule: &str, reason: &str) {
     let mut judgement = Judgement::default();
     judgement.find(rule, reason.into());
-    results.summary.judge(judgement);
+    conclude(&mut results.summary, judgement);
 }
 
 /// What a server on a machine of its own says.
@@ -124,7 +124,7 @@ impl Drop for Run {
 fn a_merged_summary_says_of_each_rule_what_became_of_it() {
     let run = Run::new("checked");
     let mut results = example(2, 3);
-    results.summary.judge(judge(&good()));
+    conclude(&mut results.summary, judge(&good()));
     run.write_client(0, &results);
     results.summary.flags.insert("client".into(), "1/2".into());
     run.write_client(1, &results);
@@ -438,7 +438,7 @@ fn a_server_and_its_client_are_one_machine_among_several() {
         run.write_client(client, &results);
     }
     let clients = read_clients(&run.0, &mut Vec::new()).unwrap();
-    let found = machines(&clients, &run.merge().summary, &[]);
+    let found = machines(&clients, &run.merge().summary);
     // Each program uses one core.
     let cores: Vec<f64> = found.iter().map(|it| it.own_cores).collect();
     assert_eq!(cores, [2.0, 2.0]);

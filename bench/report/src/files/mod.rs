@@ -5,24 +5,25 @@ mod bridge_cpu;
 mod bridge_failures;
 pub mod busiest_threads;
 pub mod cluster;
+pub mod conclusion;
 mod connection_advice;
 pub mod counted_window;
 pub mod deployment;
 mod details;
 pub mod directory;
-pub mod extension;
 mod gather;
 mod gather_cpu;
 mod histories;
 pub mod host;
+mod kind_latency;
 pub mod latency_log;
 mod latency_table;
+mod limits;
 mod lines;
 mod machines;
 pub mod merge;
 pub mod nodes;
 mod overview;
-mod released;
 pub mod report;
 pub mod series;
 mod server_cpu;
@@ -34,7 +35,6 @@ mod verdict_lines;
 
 use std::fs;
 use std::io;
-use std::iter::repeat;
 use std::path::Path;
 
 use batchkv_telemetry::Series as Samples;
@@ -47,7 +47,6 @@ use directory::{
     AUDIT_FILE, HISTORY_FILE, LATENCY_FILE, MEMBER_HISTORY_FILE, NODES_FILE, PERCENTILES_FILE,
     RESOURCES_FILE, ReadError, SERIES_FILE, SUMMARY_FILE, parse,
 };
-use extension::SummaryExtension;
 use latency_log::LatencyLog;
 use nodes::NodeSeries;
 use series::Series;
@@ -66,6 +65,8 @@ pub struct Results {
     pub resources: Option<Samples>,
     /// What a client recorded of listed records; none in a whole run's results.
     pub history: Option<Vec<HistoryRow>>,
+    /// A client's only, if members are read: the readers' gets, and some writes of their records.
+    pub member_history: Option<Vec<HistoryRow>>,
     /// What a client knows of all that it wrote, in an audit; none in a whole run's results.
     pub audit: Option<audit::ClientAudit>,
     /// The nodes that could be looked at; not read back.
@@ -80,7 +81,7 @@ impl Results {
     ///
     /// # Errors
     /// When a file cannot be written; the error names the first.
-    pub fn write_with(&self, extension: &SummaryExtension, dir: &Path) -> io::Result<()> {
+    pub fn write(&self, dir: &Path) -> io::Result<()> {
         fs::create_dir_all(dir).map_err(|error| directory::named(dir, error))?;
         directory::remove(&dir.join(SUMMARY_FILE))?;
         let stamp = &self.summary.stamp();
@@ -104,39 +105,39 @@ impl Results {
             let table = stamped(stamp, &resources.to_csv());
             put(RESOURCES_FILE, table.as_bytes());
         }
-        if let Some(history) = &self.history {
-            let members = extension.history_members.iter().copied();
-            let table = history::to_placed_csv(history.iter().zip(members.chain(repeat(None))));
-            put(HISTORY_FILE, stamped(stamp, &table).as_bytes());
+        if let Some(rows) = &self.history {
+            put(
+                HISTORY_FILE,
+                stamped(stamp, &history::to_csv(rows)).as_bytes(),
+            );
         }
-        if let Some(rows) = &extension.member_history {
-            let table = history::to_placed_csv(rows.iter().map(|it| (&it.row, it.member)));
-            put(MEMBER_HISTORY_FILE, stamped(stamp, &table).as_bytes());
+        if let Some(rows) = &self.member_history {
+            put(
+                MEMBER_HISTORY_FILE,
+                stamped(stamp, &history::to_csv(rows)).as_bytes(),
+            );
         }
         if let Some(audit) = &self.audit {
             put(AUDIT_FILE, audit.to_json().as_bytes());
         }
-        written.and(self.write_summary_with(extension, dir))
+        written.and(self.write_summary(dir))
     }
 
     /// Writes the summary alone, once it says more than before.
     ///
     /// # Errors
     /// When it cannot be written; the error names it.
-    pub fn write_summary_with(&self, extension: &SummaryExtension, dir: &Path) -> io::Result<()> {
-        directory::put(
-            dir,
-            SUMMARY_FILE,
-            self.summary.to_json_with(extension).as_bytes(),
-        )
+    pub fn write_summary(&self, dir: &Path) -> io::Result<()> {
+        directory::put(dir, SUMMARY_FILE, self.summary.to_json().as_bytes())
     }
 
-    /// Reads the other files of a summary, and names one that is of another run or client. A client on a machine that does not
+    /// Reads the files in `dir`, and names one that is of another run or client. A client on a machine that does not
     /// count leaves no samples.
-    fn read_beside(summary: Summary, dir: &Path) -> Result<(Self, Option<String>), ReadError> {
+    fn read(dir: &Path) -> Result<(Self, Option<String>), ReadError> {
+        let summary = parse(dir, SUMMARY_FILE, Summary::from_json)?;
         let mut files = StampedFiles {
             dir,
-            // The first programs had no ids.
+            // The oldest result files have no run id.
             stamp: (!summary.run.is_empty()).then(|| summary.stamp()),
             foreign: None,
         };
@@ -144,6 +145,10 @@ impl Results {
             Err(ReadError::Io(_, error)) if error.kind() == io::ErrorKind::NotFound => None,
             resources => Some(resources?),
         };
+        let has_member_history =
+            summary.member_reads.is_some() || dir.join(MEMBER_HISTORY_FILE).exists();
+        let member_history =
+            has_member_history.then(|| files.parse(MEMBER_HISTORY_FILE, history::from_csv));
         let results = Self {
             series: files.parse(SERIES_FILE, Series::from_csv)?,
             latency: files.parse(LATENCY_FILE, |text| LatencyLog::from_bytes(text.as_bytes()))?,
@@ -152,6 +157,7 @@ impl Results {
                 Some(_) => Some(files.parse(HISTORY_FILE, history::from_csv)?),
                 None => None,
             },
+            member_history: member_history.transpose()?,
             audit: match summary.audit {
                 Some(_) => Some(files.parse(AUDIT_FILE, audit::ClientAudit::from_json)?),
                 None => None,

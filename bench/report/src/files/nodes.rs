@@ -73,17 +73,7 @@ pub struct NodeUsage {
 impl NodeSeries {
     /// What the node used in `secs` seconds from `start`, for `ops` operations. A server that came or went meanwhile has
     /// samples of a part of them; `None` if there are none.
-    pub fn part(&self, start_unix_time: f64, secs: u64, ops: u64) -> Option<NodeUsage> {
-        self.part_within(start_unix_time, secs as f64, ops)
-    }
-
-    /// As [`part`](Self::part), for a window that may end within a second.
-    pub(super) fn part_within(
-        &self,
-        start_unix_time: f64,
-        secs: f64,
-        ops: u64,
-    ) -> Option<NodeUsage> {
+    pub fn part(&self, start_unix_time: f64, secs: f64, ops: u64) -> Option<NodeUsage> {
         let end = start_unix_time + secs;
         let usage = self
             .samples

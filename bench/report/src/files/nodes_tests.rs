@@ -39,11 +39,11 @@ fn seconds_between_samples_are_on_the_windows_axis() {
         "1,101.000,node3,server,2,1.000,0.000,0.000,0.000,1.000,5000000000,1000000,1000,1000,1,1,0,0,0.000,0,0,5e.all"
     );
     assert_eq!(csv.lines().next().unwrap().split(',').count(), 22);
-    let part = node.part(100.0, 3, 300).unwrap();
+    let part = node.part(100.0, 3.0, 300).unwrap();
     assert_eq!((part.cpu_ns_per_op, part.bytes_per_op), (1e7, 20.0));
-    let idle = node.part(100.0, 3, 0).unwrap();
+    let idle = node.part(100.0, 3.0, 0).unwrap();
     assert_eq!((idle.cpu_ns_per_op, idle.bytes_per_op), (0.0, 0.0));
-    let cut_off = node.part(100.0, 9, 300).unwrap();
+    let cut_off = node.part(100.0, 9.0, 300).unwrap();
     assert_eq!(cut_off.usage.secs, 3.5);
-    assert!(node.part(103.0, 4, 300).is_none() && node.part(99.5, 0, 0).is_none());
+    assert!(node.part(103.0, 4.0, 300).is_none() && node.part(99.5, 0.0, 0).is_none());
 }

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::files::bottleneck::percent;
 use crate::files::deployment::{Placement, Testbed};
-use crate::files::extension::SummaryExtension;
 use crate::files::lines::Lines;
 use crate::files::nodes::Role;
 use crate::files::summary::Summary;
 use crate::files::{bridge_cpu, server_cpu, store_name, verdict_lines};
 use crate::measurement::latency::LatencyMicros;
+use crate::text::percent;
 use crate::text::{grouped, millis_text};
 use crate::verdict::{CheckOutcome, Verdict, verdict_of};
 
@@ -21,9 +20,9 @@ const QUEUED_MAX: f64 = 0.8;
 const QUEUE_LONG: f64 = 200_000.0;
 
 /// Writes what a run came to in short. An INVALID run begins with its cause.
-pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
+pub(super) fn write(summary: &Summary, lines: &mut Lines) {
     if summary.verdict != Verdict::Invalid {
-        figures(summary, extension, lines);
+        figures(summary, lines);
         verdict_lines::write_short(summary, lines);
         return;
     }
@@ -34,34 +33,34 @@ pub(super) fn write(summary: &Summary, extension: &SummaryExtension, lines: &mut
             "a finding about the store may also come from the bridge or its client library",
         );
     }
-    violation(extension, lines);
+    violation(summary, lines);
     if summary.ops_per_sec > 0.0 {
-        figures(summary, extension, lines);
+        figures(summary, lines);
     }
 }
 
-fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
+fn figures(summary: &Summary, lines: &mut Lines) {
     operations(summary, lines);
-    failures(extension, lines);
+    failures(summary, lines);
     if let Some(latency) = &summary.latency_us {
         lines.add("latency", percentiles(latency));
         own_queue(summary, lines);
-        differing_kinds(extension, lines);
+        differing_kinds(summary, lines);
     }
-    bottleneck(summary, extension, lines);
-    threads(summary, extension, lines);
-    if let Some(server) = server_cpu::busiest(&extension.server_cpu)
+    bottleneck(summary, lines);
+    threads(summary, lines);
+    if let Some(server) = server_cpu::busiest(&summary.server_cpu)
         && summary.verdict != Verdict::Invalid
     {
         lines.add("server CPU", server.in_words());
     }
-    if let Some(bridge) = bridge_cpu::busiest(&extension.bridge_cpu) {
+    if let Some(bridge) = bridge_cpu::busiest(&summary.bridge_cpu) {
         let text = format!("{}; the latencies include it", bridge.in_words());
         lines.add("bridge CPU", text);
     }
     deployment(summary, lines);
     checks(summary, lines);
-    member_reads(extension, lines);
+    member_reads(summary, lines);
     let cluster = summary.cluster.iter();
     for cluster in cluster.filter(|cluster| cluster.has_retries()) {
         lines.add("cluster", cluster.retries_in_words());
@@ -69,8 +68,8 @@ fn figures(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
 }
 
 /// One line for each operation that proves a wrong answer.
-pub(super) fn violation(extension: &SummaryExtension, lines: &mut Lines) {
-    let Some(violation) = &extension.violation else {
+pub(super) fn violation(summary: &Summary, lines: &mut Lines) {
+    let Some(violation) = &summary.violation else {
         return;
     };
     let key = &violation.key;
@@ -78,7 +77,7 @@ pub(super) fn violation(extension: &SummaryExtension, lines: &mut Lines) {
         "violation",
         format!("these operations on key '{key}' contradict each other:"),
     );
-    let server = if extension.member_reads.is_some() {
+    let server = if summary.member_reads.is_some() {
         "member"
     } else {
         "server"
@@ -88,14 +87,14 @@ pub(super) fn violation(extension: &SummaryExtension, lines: &mut Lines) {
     }
 }
 
-pub(super) fn member_reads(extension: &SummaryExtension, lines: &mut Lines) {
-    if let Some(reads) = &extension.member_reads {
+pub(super) fn member_reads(summary: &Summary, lines: &mut Lines) {
+    if let Some(reads) = &summary.member_reads {
         lines.add("members", reads.words());
     }
 }
 
-pub(super) fn failures(extension: &SummaryExtension, lines: &mut Lines) {
-    if let Some(share) = extension.failed_share {
+pub(super) fn failures(summary: &Summary, lines: &mut Lines) {
+    if let Some(share) = summary.failed_share {
         lines.add("failed", failures_in_words(share));
     }
 }
@@ -117,35 +116,39 @@ fn percentiles(latency: &LatencyMicros) -> String {
     format!("p50 {p50} ms, p99 {p99} ms, p99.9 {p999} ms, max {max} ms")
 }
 
-fn differing_kinds(extension: &SummaryExtension, lines: &mut Lines) {
+fn differing_kinds(summary: &Summary, lines: &mut Lines) {
     let is_slower = |one: LatencyMicros| {
-        let mut others = extension.kinds();
+        let mut others = summary.kind_latencies();
         others.any(|(_, other)| {
             one.p50 > KINDS_DIFFER * other.p50 || one.p99 > KINDS_DIFFER * other.p99
         })
     };
-    if extension.kinds().any(|(_, latency)| is_slower(latency)) {
-        for (kind, latency) in extension.kinds() {
+    if summary
+        .kind_latencies()
+        .any(|(_, latency)| is_slower(latency))
+    {
+        for (kind, latency) in summary.kind_latencies() {
             lines.add(&format!("  {kind}"), percentiles(&latency));
         }
     }
 }
 
 /// The figures of an INVALID run do not show its limit.
-pub(super) fn bottleneck(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
+pub(super) fn bottleneck(summary: &Summary, lines: &mut Lines) {
     if summary.verdict == Verdict::Invalid {
         return;
     }
-    let (bottleneck, advice) = summary.limits(extension);
-    lines.add("limited by", bottleneck.text);
-    if let Some(advice) = advice {
-        lines.add("connections", advice.text);
+    if let Some(bottleneck) = &summary.bottleneck {
+        lines.add("limited by", &bottleneck.text);
+    }
+    if let Some(advice) = &summary.connection_advice {
+        lines.add("connections", &advice.text);
     }
 }
 
 /// The busiest thread of the servers, and that of the clients.
-fn threads(summary: &Summary, extension: &SummaryExtension, lines: &mut Lines) {
-    let threads = &extension.busiest_threads;
+fn threads(summary: &Summary, lines: &mut Lines) {
+    let threads = &summary.busiest_threads;
     let mut texts: Vec<String> = [Role::Server, Role::Client]
         .into_iter()
         .filter_map(|role| threads.iter().find(|it| it.role == role))

@@ -1,7 +1,6 @@
 //! The summary for people: in short, or with all that is known.
 
 use crate::files::details;
-use crate::files::extension::SummaryExtension;
 use crate::files::lines::Lines;
 use crate::files::overview;
 use crate::files::summary::Summary;
@@ -10,18 +9,13 @@ use crate::files::summary::Summary;
 #[cfg(test)]
 const LINES_MAX: usize = 18;
 
-/// As [`report_with`], for the released functions that take no extension.
-pub fn report(summary: &Summary, with_details: bool) -> String {
-    report_with(summary, &summary.carried_extension(), with_details)
-}
-
 /// The readable summary, whole or in short; its last line is `throughput N.NN ops/s`.
-pub fn report_with(summary: &Summary, extension: &SummaryExtension, with_details: bool) -> String {
+pub fn report(summary: &Summary, with_details: bool) -> String {
     let mut lines = Lines("\n".into());
     if with_details {
-        details::write(summary, extension, &mut lines);
+        details::write(summary, &mut lines);
     } else {
-        overview::write(summary, extension, &mut lines);
+        overview::write(summary, &mut lines);
     }
     format!("{}throughput {:.2} ops/s", lines.0, summary.ops_per_sec)
 }
@@ -33,12 +27,15 @@ mod tests {
     use batchkv_workload::Kind;
 
     use super::*;
+    use crate::files::busiest_threads::{BusiestThread, one_per_program};
     use crate::files::cluster::ClusterFigures;
+    use crate::files::conclusion::conclude;
+    use crate::files::nodes::Role;
     use crate::files::summary::tests::example;
     use crate::history::audit::Audit;
-    use crate::measurement::latency::Latencies;
+    use crate::measurement::latency::{Latencies, LatencyPart};
     use crate::text::millis_text;
-    use crate::verdict::{Judgement, Verdict, good, judge};
+    use crate::verdict::{Judgement, good, judge};
 
     fn with_findings(findings: &[(&str, &str)]) -> Summary {
         let mut judgement = Judgement::default();
@@ -46,7 +43,7 @@ mod tests {
             judgement.find(rule, (*reason).into());
         }
         let mut summary = example(20, 3).summary;
-        summary.judge(judgement);
+        conclude(&mut summary, judgement);
         summary
     }
 
@@ -94,20 +91,49 @@ mod tests {
 
     #[test]
     fn kinds_of_operations_have_lines_where_they_differ() {
-        let summary = example(1, 3).summary;
+        let mut summary = example(1, 3).summary;
         for (read_millis, differ) in [(5, true), (19, false)] {
             let mut latencies = Latencies::default();
+            latencies.record(LatencyPart::Total, Duration::from_millis(20), 100);
             latencies.record_kind(Kind::Read, Duration::from_millis(read_millis), 95);
             latencies.record_kind(Kind::Update, Duration::from_millis(20), 5);
-            let extension = SummaryExtension::new(Vec::new(), &latencies);
-            let text = report_with(&summary, &extension, false);
+            summary.take_latencies(&latencies);
+            let text = report(&summary, false);
             assert_eq!(text.contains("\n  update    p50 20.0 ms"), differ, "{text}");
-            assert!(report_with(&summary, &extension, true).contains("\n    update "));
-            assert_eq!(
-                SummaryExtension::from_json(&summary.to_json_with(&extension)),
-                Ok(extension)
-            );
+            assert!(report(&summary, true).contains("\n    update "));
+            let read = Summary::from_json(&summary.to_json()).unwrap();
+            assert_eq!(read.latency_by_kind_us, summary.latency_by_kind_us);
         }
+    }
+
+    #[test]
+    fn a_saturated_consensus_thread_is_named_as_the_limit() {
+        let mut summary = example(20, 3).summary;
+        summary.nodes.clear();
+        summary.offered = None;
+        summary.busiest_threads = one_per_program(vec![
+            BusiestThread::new(Role::Client, 0, "worker-3", 0.92),
+            BusiestThread::new(Role::Server, 0, "server-1", 0.4),
+            BusiestThread::new(Role::Server, 1, "main", 0.98),
+            BusiestThread::new(Role::Server, 1, "consensus-2", 0.99),
+        ]);
+        conclude(&mut summary, Judgement::default());
+        let file: serde_json::Value = serde_json::from_str(&summary.to_json()).unwrap();
+        assert_eq!(file["busiest_threads"].as_array().unwrap().len(), 3);
+        assert_eq!(file["bottleneck"]["kind"], "server-cpu");
+        let read = Summary::from_json(&summary.to_json()).unwrap();
+        assert_eq!(read.busiest_threads, summary.busiest_threads);
+        let text = report(&summary, false);
+        assert!(
+            text.contains("limited by  the thread consensus-2 of server 1, 99 % busy"),
+            "{text}"
+        );
+        assert!(text.contains("worker-3 of client 0, 92 %"), "{text}");
+        assert!(report(&summary, true).contains("server-1 of server 0, 40 %"));
+        let unnamed = "the servers do not name their threads";
+        assert!(!text.contains(unnamed), "{text}");
+        summary.busiest_threads = vec![BusiestThread::new(Role::Client, 0, "worker-3", 0.2)];
+        assert!(report(&summary, false).contains(unnamed));
     }
 
     #[test]
@@ -140,8 +166,7 @@ mod tests {
     #[test]
     fn a_run_without_fault_has_a_few_lines() {
         let mut summary = example(1, 3).summary;
-        summary.verdict = Verdict::Valid;
-        summary.findings.clear();
+        conclude(&mut summary, Judgement::default());
         summary.hit_rate = Some(1.0);
         let text = report(&summary, false);
         let labels: Vec<_> = text
@@ -189,7 +214,7 @@ mod tests {
         let mut facts = good();
         facts.servers[0].on_client_machine = Some(true);
         let mut summary = example(1, 3).summary;
-        summary.judge(judge(&facts));
+        conclude(&mut summary, judge(&facts));
         let text = report(&summary, false);
         for words in [" passed; ", "QUALIFIED", "0.25 in flight"] {
             assert!(text.contains(words), "{words}: {text}");

@@ -6,7 +6,7 @@ use crate::text::counted;
 
 /// Averages over the part of the measured window in which the server has samples.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct ServerCpu {
+pub struct ServerCpu {
     /// Its number, as in `busiest_threads`.
     pub(super) server: usize,
     pub(super) node: String,

@@ -2,28 +2,36 @@
 
 use std::collections::BTreeMap;
 
+use batchkv_workload::Kind;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 
-use super::bottleneck::{Bottleneck, ResourceUse};
+use super::bridge_cpu::BridgeCpu;
+use super::busiest_threads::BusiestThread;
 use super::cluster::ClusterFigures;
-use super::connection_advice::{ConnectionAdvice, RunLoad};
 use super::deployment::{Deployment, Testbed};
-use super::extension::SummaryExtension;
+use super::kind_latency::{KindLatency, by_kind};
+use super::limits::{Bottleneck, ConnectionAdvice};
 use super::nodes::{NodeUsage, Role};
+use super::series::Series;
+use super::server_cpu::ServerCpu;
 use crate::files::host::Host;
 use crate::files::server_report::ServerReport;
 use crate::history::audit::Audit;
 use crate::history::increments::IncrementAudit;
 use crate::history::linearizability::Linearizability;
+use crate::history::member_reads::MemberReads;
+use crate::history::violation::Violation;
 use crate::measurement::clock_offset::Offset;
 use crate::measurement::counts::{Counts, Kinds, Offered};
 use crate::measurement::latency::{Latencies, LatencyMicros, LatencyPart};
-use crate::verdict::{
-    BRIDGE_SCHEME, CheckedRule, Finding, Judgement, Verdict, is_store_on_loopback,
-};
+use crate::measurement::pauses::Pauses;
+use crate::verdict::{BRIDGE_SCHEME, CheckedRule, Finding, Verdict, is_store_on_loopback};
 
 /// Version of the file; it changes when a key changes its meaning or goes away.
 pub const FORMAT_VERSION: u32 = 2;
+/// The launcher adds these keys after its merge, and no other file has their values.
+const LAUNCHER_KEYS: [&str; 5] = ["hardware", "store", "server_args", "projection", "programs"];
 
 /// What a run came to. Rates and counts are of the measured window unless they say otherwise; an
 /// operation counts when its answer was decoded. Files of older programs lack some of the fields.
@@ -101,7 +109,7 @@ pub struct Summary {
     pub clock: Offset,
     /// The faults that run-cluster.sh injected, and their effects. It adds them itself.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub events: Option<serde_json::Value>,
+    pub events: Option<Value>,
     /// Clients that are in these figures.
     pub clients: u32,
     /// Name and value of all that defines the workload, and its fingerprint.
@@ -111,6 +119,55 @@ pub struct Summary {
     pub host: Host,
     /// The source's commit.
     pub commit: String,
+    /// This and the next field follow from the others. Each judgement sets them anew, so they are never read from a file.
+    #[serde(skip_deserializing)]
+    pub bottleneck: Option<Bottleneck>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub connection_advice: Option<ConnectionAdvice>,
+    /// One for each program that names its threads, the busiest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub busiest_threads: Vec<BusiestThread>,
+    /// The total latency of each kind of operation, by its name in a mix.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub latency_by_kind_us: BTreeMap<String, KindLatency>,
+    /// The share of the measured window's operations that another store has failed, if it has failed any in the run.
+    /// The other stages repeat their failed operations, so a share of the whole run would be too high.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_share: Option<f64>,
+    /// Whether another store has closed a connection with unanswered operations, or the client has left a silent member.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_hang_ups: bool,
+    /// Whether another store has answered an operation with an error that leaves its outcome unknown.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_error_replies: bool,
+    /// Whether the store has caused the finding `failed` by ceasing to serve. A refused load, a slow store and the client do not count.
+    /// With bridges, the merge clears this flag only if it blames a bridge.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_store_failed: bool,
+    /// Whether another store has executed a pipeline in a wrong order. That sets `has_store_failed`, too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_wrong_order: bool,
+    /// Whether the study `check` has ended the audit at its time limit.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_partial_audit: bool,
+    /// Present in a run with events.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pauses: Option<Pauses>,
+    /// Present if members were read. Of several clients only the first reads them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member_reads: Option<MemberReads>,
+    /// The operations that prove a wrong answer of the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub violation: Option<Violation>,
+    /// Only a merged summary has it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub server_cpu: Vec<ServerCpu>,
+    /// Only a merged summary of a run with bridges has it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub bridge_cpu: Vec<BridgeCpu>,
+    /// The keys that the launcher has added to an earlier summary of the same run.
+    #[serde(flatten, skip_deserializing)]
+    pub launcher_keys: Map<String, Value>,
 }
 
 /// See [`LatencyPart`].
@@ -227,19 +284,10 @@ impl Summary {
         self.is_bridged() && is_colocated && !is_on_loopback && self.testbed().is_none()
     }
 
-    /// Takes what was found and on how much: verdict, reasons, rules.
-    pub fn judge(&mut self, judgement: Judgement) {
-        let judgement = judgement.finished();
-        self.verdict = judgement.verdict();
-        let reasons = judgement.findings.iter();
-        self.reasons = reasons.map(|finding| finding.reason.clone()).collect();
-        self.findings = judgement.findings;
-        self.checked = judgement.checked;
-    }
-
     /// Takes the window's latencies; throughput and operations in progress must be there.
     pub fn take_latencies(&mut self, latencies: &Latencies) {
         self.latency_us = latencies.micros(LatencyPart::Total);
+        self.latency_by_kind_us = by_kind(latencies);
         let parts = [LatencyPart::Fill, LatencyPart::Queue, LatencyPart::Service];
         let parts = parts.map(|part| latencies.micros(part));
         self.latency_parts_us = match parts {
@@ -262,78 +310,37 @@ impl Summary {
     }
 
     /// The part of the window, 0 to 1, in which the busiest thread of any server was busy.
-    pub(super) fn busiest_server_thread(&self, extension: &SummaryExtension) -> Option<f64> {
+    pub(super) fn busiest_server_thread(&self) -> Option<f64> {
         let reports = self.per_server.iter().filter_map(|server| server.told);
-        let named = extension.busiest_threads.iter();
+        let named = self.busiest_threads.iter();
         reports
             .filter_map(|report| report.busiest_thread)
             .chain(named.filter(|it| it.role == Role::Server).map(|it| it.busy))
             .reduce(f64::max)
     }
 
-    /// The resource that limited the run, and whether more connections would help.
-    pub(super) fn limits(
-        &self,
-        extension: &SummaryExtension,
-    ) -> (Bottleneck, Option<ConnectionAdvice>) {
-        let mut reports = self.per_server.iter().filter_map(|server| server.told);
-        let has_missed_rate = self.findings.iter().any(|it| it.rule == "rate-missed");
-        let used = ResourceUse {
-            has_offered_rate: self.offered.is_some() && !has_missed_rate,
-            shares_machines: reports.any(|report| report.on_client_machine == Some(true)),
-            is_colocated_with_bridges: self.is_colocated_with_bridges(),
-            nodes: &self.nodes,
-            busiest_server_thread: self.busiest_server_thread(extension),
-            busiest_worker: self.busiest_worker,
-            busiest_named_thread: extension.busiest_threads.first().cloned(),
-            server_cpu: &extension.server_cpu,
-            bridges: &extension.bridge_cpu,
-        };
-        let bottleneck = used.bottleneck();
-        let first_server = self.per_server.first().filter(|_| self.ops_per_sec > 0.0);
-        let advice = first_server.and_then(|server| {
-            let load = RunLoad {
-                flags: &self.flags,
-                settings: &server.settings,
-                clients: self.clients as usize,
-                servers: self.per_server.len(),
-                in_flight: self.in_progress_mean,
-            };
-            ConnectionAdvice::of(&load, &used, &bottleneck)
-        });
-        match advice.as_ref().and_then(|it| it.connections) {
-            Some(_) => (bottleneck.with_connections_as_cure(), advice),
-            None => (bottleneck, advice),
-        }
+    /// Takes the share of failed operations from the seconds of a run in which another store has failed some.
+    pub fn take_failures(&mut self, series: &Series) {
+        let rows = || series.rows.iter();
+        let failed: u64 = rows().map(|row| row.errors + row.trouble.unknown).sum();
+        let ended = failed + rows().map(|row| row.ops()).sum::<u64>();
+        self.failed_share = (ended > 0).then(|| failed as f64 / ended as f64);
     }
 
-    /// The file's text: the fields, the keys that follow from them, and the extension.
-    pub(super) fn to_json_with(&self, extension: &SummaryExtension) -> String {
-        #[derive(Serialize)]
-        struct SummaryFile<'a> {
-            #[serde(flatten)]
-            summary: Summary,
-            bottleneck: Bottleneck,
-            #[serde(skip_serializing_if = "Option::is_none")]
-            connection_advice: Option<ConnectionAdvice>,
-            #[serde(flatten)]
-            extension: &'a SummaryExtension,
-        }
-        let (bottleneck, connection_advice) = self.limits(extension);
-        let mut file = SummaryFile {
-            summary: self.clone(),
-            bottleneck,
-            connection_advice,
-            extension,
-        };
-        // Released functions may have left the list among the flags.
-        file.summary.set_busiest_threads(Vec::new());
-        let json = serde_json::to_string_pretty(&file);
+    /// The latency of each kind of operation, in the order of a mix.
+    pub(super) fn kind_latencies(&self) -> impl Iterator<Item = (&'static str, LatencyMicros)> {
+        let known = |name: &'static str| Some((name, self.latency_by_kind_us.get(name)?.micros));
+        Kind::ALL.map(Kind::name).into_iter().filter_map(known)
+    }
+
+    /// The text of `summary.json`.
+    pub(super) fn to_json(&self) -> String {
+        let json = serde_json::to_string_pretty(self);
         json.expect("maps with text keys and plain values have no encoding that fails") + "\n"
     }
 
-    /// Reads the fields from the file's text.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    /// Reads the text of `summary.json`.
+    pub(super) fn from_json(text: &str) -> Result<Self, String> {
         let summary: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         if summary.format_version != FORMAT_VERSION {
             let version = summary.format_version;
@@ -343,6 +350,14 @@ impl Summary {
         }
         Ok(summary)
     }
+}
+
+/// Reads the launcher's keys from the text of `summary.json`.
+pub(super) fn launcher_keys(text: &str) -> Result<Map<String, Value>, String> {
+    let mut keys: Map<String, Value> =
+        serde_json::from_str(text).map_err(|error| error.to_string())?;
+    keys.retain(|key, _| LAUNCHER_KEYS.contains(&key.as_str()));
+    Ok(keys)
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ pub fn example(servers: usize, secs: u64) -> Results {
         latency,
         resources: Some(samples(1_790_000_000.0, secs)),
         history: None,
+        member_history: None,
         audit: None,
         nodes: Vec::new(),
         facts: None,

@@ -13,6 +13,7 @@ use crate::history::increments::IncrementAudit;
 use crate::measurement::clock_offset::Offset;
 use crate::measurement::counts::{Counts, Offered};
 use crate::measurement::latency::Latencies;
+use crate::measurement::pauses::Pauses;
 use crate::measurement::statistics::median;
 
 pub(super) fn merge_series(clients: &[Client], secs: usize) -> Series {
@@ -73,6 +74,7 @@ pub(super) fn merge_summaries(
         true => s.in_progress_mean * s.measured_secs / (series.secs() as f64).max(1.0),
         false => s.in_progress_mean,
     };
+    let any = |flag: fn(&Summary) -> bool| summaries.iter().any(|s| flag(s));
     let mut merged = Summary {
         ops_per_sec: rate(total(Row::ops)),
         reads_per_sec: rate(total(|row| row.reads)),
@@ -106,8 +108,21 @@ pub(super) fn merge_summaries(
         clients: summaries.len() as u32,
         workload: merge_workloads(&summaries),
         flags,
+        busiest_threads: summaries
+            .iter()
+            .flat_map(|s| s.busiest_threads.clone())
+            .collect(),
+        has_hang_ups: any(|s| s.has_hang_ups),
+        has_error_replies: any(|s| s.has_error_replies),
+        has_store_failed: any(|s| s.has_store_failed),
+        has_wrong_order: any(|s| s.has_wrong_order),
+        has_partial_audit: any(|s| s.has_partial_audit),
+        pauses: merge_pauses(&summaries),
         ..summaries[0].clone()
     };
+    if any(|s| s.failed_share.is_some()) {
+        merged.take_failures(series);
+    }
     merged.take_latencies(latencies);
     let longest_secs = most(|s| s.measured_secs);
     if longest_secs < merged.measured_secs && longest_secs > 0.0 {
@@ -136,6 +151,15 @@ fn merge_clusters(summaries: &[&Summary]) -> Option<ClusterFigures> {
         sum.add(&figures);
         sum
     })
+}
+
+/// The pauses of all clients; `None` in a run without events.
+fn merge_pauses(summaries: &[&Summary]) -> Option<Pauses> {
+    let mut sum: Option<Pauses> = None;
+    for pauses in summaries.iter().filter_map(|s| s.pauses.as_ref()) {
+        sum.get_or_insert_default().add_all(pauses);
+    }
+    sum
 }
 
 /// What the clients' schedules came to; `None` for closed loops.

@@ -3,7 +3,6 @@
 //! `member_history.csv` has the same columns: the gets of the members' readers, and some writes of their records.
 
 use csv::{Reader, Writer};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::history::value::ValueId;
@@ -38,6 +37,9 @@ pub struct HistoryRow {
     pub queued_nanos: u64,
     /// When its answer's frame had been read; empty when the outcome is unknown.
     pub answered_nanos: Option<u64>,
+    /// The number of the server that has got the operation, if it is known. Older result files lack this column.
+    #[serde(default)]
+    pub member: Option<u16>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,28 +57,6 @@ pub enum Status {
     Missing,
     Stored,
     Unknown,
-}
-
-/// A row with its last column, for which [`HistoryRow`] has no field.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct PlacedRow {
-    pub row: HistoryRow,
-    /// The number of the server that has got the operation, if it is known.
-    pub member: Option<u16>,
-}
-
-impl PlacedRow {
-    pub fn new(row: HistoryRow, member: Option<u16>) -> Self {
-        Self { row, member }
-    }
-}
-
-/// Files of older programs lack this column.
-#[derive(Serialize, Deserialize)]
-struct MemberColumn {
-    #[serde(default)]
-    member: Option<u16>,
 }
 
 impl HistoryRow {
@@ -104,20 +84,6 @@ impl HistoryRow {
 }
 
 pub fn to_csv(rows: &[HistoryRow]) -> String {
-    table(rows)
-}
-
-/// As [`to_csv`], with the column `member`.
-pub(crate) fn to_placed_csv<'a>(
-    rows: impl IntoIterator<Item = (&'a HistoryRow, Option<u16>)>,
-) -> String {
-    table(
-        rows.into_iter()
-            .map(|(row, member)| (row, MemberColumn { member })),
-    )
-}
-
-fn table(rows: impl IntoIterator<Item = impl Serialize>) -> String {
     let mut writer = Writer::from_writer(Vec::new());
     for row in rows {
         let written = writer.serialize(row);
@@ -132,23 +98,6 @@ fn table(rows: impl IntoIterator<Item = impl Serialize>) -> String {
 /// # Errors
 /// The first line that is not valid, and the problem.
 pub fn from_csv(text: &str) -> Result<Vec<HistoryRow>, String> {
-    rows(text)
-}
-
-/// The column `member` of each row.
-pub(crate) fn members_from_csv(text: &str) -> Result<Vec<Option<u16>>, String> {
-    let columns: Vec<MemberColumn> = rows(text)?;
-    Ok(columns.into_iter().map(|it| it.member).collect())
-}
-
-pub(crate) fn from_placed_csv(text: &str) -> Result<Vec<PlacedRow>, String> {
-    let pairs = from_csv(text)?.into_iter().zip(members_from_csv(text)?);
-    Ok(pairs
-        .map(|(row, member)| PlacedRow { row, member })
-        .collect())
-}
-
-fn rows<Row: DeserializeOwned>(text: &str) -> Result<Vec<Row>, String> {
     if !text.is_empty() && !text.ends_with('\n') {
         return Err("its last line is cut off".into());
     }

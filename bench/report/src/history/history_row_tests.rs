@@ -14,6 +14,7 @@ pub fn row(kind: RowOperation, sequence: Option<u64>, nanos: (u64, Option<u64>))
         position: 5,
         queued_nanos: nanos.0,
         answered_nanos: None,
+        member: None,
     };
     nanos.1.into_iter().for_each(|nanos| row.answer(nanos));
     row
@@ -28,11 +29,19 @@ fn results_round_trip() {
     ];
     let text = to_csv(&rows);
     assert!(
-        text.contains("\nclosing,7,put,unknown,3,2,1,12,5,10,\n"),
+        text.contains("\nclosing,7,put,unknown,3,2,1,12,5,10,,\n"),
         "{text}"
     );
     assert_eq!(from_csv(&text), Ok(rows));
     assert_eq!(from_csv(""), Ok(Vec::new()));
     assert!(from_csv(&text[..text.len() - 1]).is_err());
     assert!(from_csv("part,record\nwindow,x\n").is_err());
+}
+
+#[test]
+fn a_file_without_the_column_member_is_read() {
+    let text = "part,record,kind,status,writer,sequence,worker,batch,position,queued_nanos,answered_nanos\n\
+                closing,7,put,unknown,3,2,1,12,5,10,\n";
+    let expected = row(RowOperation::Put, Some(2), (10, None));
+    assert_eq!(from_csv(text), Ok(vec![expected]));
 }

@@ -32,12 +32,6 @@ pub struct ClientHistory<'a> {
     pub cut_nanos: Option<u64>,
 }
 
-/// A client's history with the member of each row, as far as that is known.
-pub(crate) struct PlacedHistory<'a> {
-    pub(crate) history: ClientHistory<'a>,
-    pub(crate) members: &'a [Option<u16>],
-}
-
 /// The results for a run's recorded histories.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Linearizability {
@@ -54,15 +48,10 @@ pub struct Linearizability {
 }
 
 impl Linearizability {
-    /// Checks the recorded operations of all clients.
-    pub fn check(&mut self, testimonies: &[ClientHistory<'_>]) {
-        self.check_placed(&unplaced(testimonies), &|record| record.to_string(), 0);
-    }
-
-    /// As [`check`](Self::check). Returns the [first violation](Self::violation) as data.
-    pub(crate) fn check_placed(
+    /// Checks the recorded operations of all clients. Returns the [first violation](Self::violation) as data.
+    pub(crate) fn check(
         &mut self,
-        clients: &[PlacedHistory<'_>],
+        clients: &[ClientHistory<'_>],
         key_of: KeyOf<'_>,
         window_start: u64,
     ) -> Option<Violation> {
@@ -131,22 +120,9 @@ pub struct SectionChecked {
 }
 
 /// Checks all records of one part.
-pub fn check_part(part: Section, testimonies: &[ClientHistory<'_>]) -> SectionChecked {
-    let key_of = |record: u64| record.to_string();
-    check_section(part, &unplaced(testimonies), &key_of, 0).0
-}
-
-fn unplaced<'a>(histories: &[ClientHistory<'a>]) -> Vec<PlacedHistory<'a>> {
-    let unplaced = |history: &ClientHistory<'a>| PlacedHistory {
-        history: history.clone(),
-        members: &[],
-    };
-    histories.iter().map(unplaced).collect()
-}
-
 fn check_section(
     part: Section,
-    clients: &[PlacedHistory<'_>],
+    clients: &[ClientHistory<'_>],
     key_of: KeyOf<'_>,
     window_start: u64,
 ) -> (SectionChecked, Option<Violation>) {
@@ -176,14 +152,14 @@ fn check_section(
     (checked, violation)
 }
 
-fn rows<'a>(clients: &[PlacedHistory<'a>]) -> impl Iterator<Item = &'a HistoryRow> {
-    clients.iter().flat_map(|client| client.history.rows)
+fn rows<'a>(clients: &[ClientHistory<'a>]) -> impl Iterator<Item = &'a HistoryRow> {
+    clients.iter().flat_map(|client| client.rows)
 }
 
 /// The history of each record in this part. It counts in `checked` what it leaves out.
 fn histories<'a>(
     part: Section,
-    clients: &[PlacedHistory<'a>],
+    clients: &[ClientHistory<'a>],
     checked: &mut SectionChecked,
 ) -> Vec<RecordHistory<'a>> {
     // A delete of an earlier part may take effect late.
@@ -193,11 +169,11 @@ fn histories<'a>(
     let records: BTreeSet<u64> = of_part.map(|row| row.record).collect();
     checked.deleted_records = deleted.intersection(&records).count() as u64;
     let cut_of = |it: &ClientHistory<'_>| Some(it.cut_nanos?.saturating_sub(it.bound_nanos));
-    let cuts = clients.iter().filter_map(|client| cut_of(&client.history));
+    let cuts = clients.iter().filter_map(cut_of);
     let cut = cuts.min().filter(|_| part == Section::Window);
     let mut histories = RecordHistories::default();
-    for PlacedHistory { history, members } in clients {
-        for (index, row) in history.rows.iter().enumerate() {
+    for history in clients {
+        for row in history.rows {
             if row.part != part || (row.status == Status::Missing && deleted.contains(&row.record))
             {
                 continue;
@@ -207,8 +183,7 @@ fn histories<'a>(
                 checked.behind_cut += 1;
                 continue;
             }
-            let member = members.get(index).copied().flatten();
-            histories.add(history.client, row, member, history.bound_nanos);
+            histories.add(history.client, row, history.bound_nanos);
         }
     }
     histories.finish()
@@ -248,8 +223,12 @@ mod tests {
         }
     }
 
+    fn checked_part(part: Section, clients: &[ClientHistory<'_>]) -> SectionChecked {
+        check_section(part, clients, &|record| record.to_string(), 0).0
+    }
+
     fn checked(rows: &[HistoryRow]) -> SectionChecked {
-        check_part(Section::Closing, &[testimony(rows)])
+        checked_part(Section::Closing, &[testimony(rows)])
     }
 
     #[test]
@@ -307,9 +286,9 @@ mod tests {
     fn clocks_that_leave_the_order_open_raise_no_alarm() {
         let (writes, reads) = ([put(1, 10, 20), put(2, 30, 40)], [get(1, 50, 60)]);
         let mut both = [testimony(&writes), testimony(&reads)];
-        assert!(check_part(Section::Closing, &both).violation.is_some());
+        assert!(checked_part(Section::Closing, &both).violation.is_some());
         both.iter_mut().for_each(|one| one.bound_nanos = 10);
-        assert_eq!(check_part(Section::Closing, &both).violation, None);
+        assert_eq!(checked_part(Section::Closing, &both).violation, None);
     }
 
     fn of_window(mut row: HistoryRow) -> HistoryRow {
@@ -350,12 +329,12 @@ mod tests {
         let rows = [put(1, 10, 20), get(1, 30, 40), get(7, 60, 70)].map(of_window);
         let mut one = testimony(&rows);
         assert!(
-            check_part(Section::Window, &[one.clone()])
+            checked_part(Section::Window, &[one.clone()])
                 .violation
                 .is_some()
         );
         one.cut_nanos = Some(50);
-        let checked = check_part(Section::Window, &[one]);
+        let checked = checked_part(Section::Window, &[one]);
         assert_eq!((checked.violation, checked.behind_cut), (None, 1));
     }
 }

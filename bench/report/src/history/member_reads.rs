@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use batchkv_workload::history::{Action, Event};
 use serde::{Deserialize, Serialize};
 
-use super::history_row::{PlacedRow, RowOperation};
+use super::history_row::{HistoryRow, RowOperation};
 use super::record_history::{KeyOf, RecordHistories, RecordHistory};
 use super::value::ValueId;
 use super::violation::Violation;
@@ -21,7 +21,6 @@ pub(crate) const RULE: &str = "stale-members";
 /// What the readers of the members have found.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MemberReads {
     /// Whether a member may return an old value. Stale reads are then a figure.
     pub allows_stale: bool,
@@ -36,7 +35,6 @@ pub struct MemberReads {
 /// The gets of one reader.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MemberFigures {
     pub address: String,
     pub sent: u64,
@@ -51,7 +49,7 @@ pub struct MemberFigures {
 /// The rows of one client.
 pub(crate) struct MemberRows<'a> {
     pub(crate) client: &'a str,
-    pub(crate) rows: &'a [PlacedRow],
+    pub(crate) rows: &'a [HistoryRow],
     /// The error bound of their times.
     pub(crate) bound_nanos: u64,
 }
@@ -66,8 +64,8 @@ impl MemberReads {
     ) -> Option<Violation> {
         let mut histories = RecordHistories::default();
         for it in clients {
-            for placed in it.rows {
-                histories.add(it.client, &placed.row, placed.member, it.bound_nanos);
+            for row in it.rows {
+                histories.add(it.client, row, it.bound_nanos);
             }
         }
         self.compared = 0;
@@ -132,6 +130,7 @@ impl MemberReads {
             let sent = read.event.sent;
             self.compared += u64::from(replaced_by(0).is_some_and(|at| at < sent));
             let member = read
+                .row
                 .member
                 .and_then(|it| self.members.get_mut(usize::from(it)));
             let replaced = replaced_by(known_by[&value]).filter(|at| *at < sent);
@@ -177,19 +176,22 @@ mod tests {
     use super::*;
     use crate::history::history_row::tests::row;
 
-    fn placed(kind: RowOperation, sequence: u64, member: u16, from: u64, to: u64) -> PlacedRow {
-        PlacedRow::new(row(kind, Some(sequence), (from, Some(to))), Some(member))
+    fn at_member(kind: RowOperation, sequence: u64, member: u16, from: u64, to: u64) -> HistoryRow {
+        HistoryRow {
+            member: Some(member),
+            ..row(kind, Some(sequence), (from, Some(to)))
+        }
     }
 
-    fn put(sequence: u64, from: u64) -> PlacedRow {
-        placed(RowOperation::Put, sequence, 0, from, from + 10)
+    fn put(sequence: u64, from: u64) -> HistoryRow {
+        at_member(RowOperation::Put, sequence, 0, from, from + 10)
     }
 
-    fn get(sequence: u64, member: u16, from: u64) -> PlacedRow {
-        placed(RowOperation::Get, sequence, member, from, from + 10)
+    fn get(sequence: u64, member: u16, from: u64) -> HistoryRow {
+        at_member(RowOperation::Get, sequence, member, from, from + 10)
     }
 
-    fn check(rows: &[PlacedRow], allows_stale: bool) -> (MemberReads, Option<Violation>) {
+    fn check(rows: &[HistoryRow], allows_stale: bool) -> (MemberReads, Option<Violation>) {
         let mut reads = MemberReads {
             allows_stale,
             members: vec![MemberFigures::default(); 2],

@@ -17,7 +17,6 @@ pub(super) struct RecordedEvent<'a> {
     pub(super) event: Event,
     client: &'a str,
     pub(super) row: &'a HistoryRow,
-    pub(super) member: Option<u16>,
 }
 
 /// Groups the rows of all clients by their records.
@@ -32,13 +31,7 @@ pub(super) struct RecordHistory<'a> {
 
 impl<'a> RecordHistories<'a> {
     /// Adds a row whose times have this error bound. A read without an answer proves nothing, and is left out.
-    pub(super) fn add(
-        &mut self,
-        client: &'a str,
-        row: &'a HistoryRow,
-        member: Option<u16>,
-        bound_nanos: u64,
-    ) {
+    pub(super) fn add(&mut self, client: &'a str, row: &'a HistoryRow, bound_nanos: u64) {
         let value = row.value().map(|value| value.0);
         let answered = row.answered_nanos.map(|nanos| nanos + bound_nanos);
         let action = match (row.kind, value) {
@@ -52,12 +45,10 @@ impl<'a> RecordHistories<'a> {
             sent: row.queued_nanos.saturating_sub(bound_nanos),
             answered,
         };
-        self.0.entry(row.record).or_default().push(RecordedEvent {
-            event,
-            client,
-            row,
-            member,
-        });
+        self.0
+            .entry(row.record)
+            .or_default()
+            .push(RecordedEvent { event, client, row });
     }
 
     pub(super) fn finish(self) -> Vec<RecordHistory<'a>> {
@@ -159,7 +150,7 @@ impl RecordHistory<'_> {
                 (_, Some(_)) => ShownOperation::write(text),
                 (_, None) => ShownOperation::write(format!("{text}, without an answer")),
             };
-            operation.member = told.member;
+            operation.member = told.row.member;
             let row = told.row;
             Some(operation.between(Some(row.queued_nanos), row.answered_nanos, window_start))
         };

@@ -6,7 +6,6 @@ const NANOS_PER_SEC: f64 = 1e9;
 
 /// Operations on one key that no correct store allows together.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Violation {
     /// The rule that has found it.
     pub rule: String,
@@ -17,7 +16,6 @@ pub struct Violation {
 
 /// Its times are seconds of the measured window, or `None` if they are unknown.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ShownOperation {
     pub is_read: bool,
     /// Like `read write 7 of writer 1`.

@@ -3,8 +3,9 @@
 use batchkv_workload::Kind;
 
 use super::examples::ExampleKind;
-use super::facts::{Facts, RunFacts, ServedFacts};
+use super::facts::{Facts, RunFacts, ServedRate};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
+use super::store::{has_cut_off_operations, unless_planned, unplanned_hint};
 use super::timing::expiry_hint;
 use crate::measurement::counts::{Account, Checks, Kinds};
 use crate::text::{counted, grouped};
@@ -52,7 +53,7 @@ pub(super) fn operations(facts: &Facts) -> String {
 pub(super) fn nothing_measured(facts: &Facts) -> Checked {
     let cause = if !facts.failures.is_empty() {
         "the run had failed before"
-    } else if facts.checks.errors + unknown_operations(facts) > 0 {
+    } else if facts.checks.errors + facts.unknown_operations() > 0 {
         "failed operations do not count"
     } else {
         "check the client and the servers for stalls, or measure longer (--secs)"
@@ -98,7 +99,7 @@ pub(super) fn wrong_values(facts: &Facts) -> Checked {
             grouped(damaged),
             grouped(stale),
             grouped(foreign),
-            ExampleKind::WrongValue.seen(facts),
+            ExampleKind::WrongValue.seen(&facts.examples),
             expiry_hint(facts),
         )
     });
@@ -139,36 +140,38 @@ pub(super) fn refused(facts: &Facts) -> Checked {
     let errors = facts.checks.errors;
     let problem = (errors > 0).then(|| {
         format!(
-            "No operation may be refused, but {} were{}; look at the servers' logs and limits.",
+            "No operation may be refused, but {} were{}; look at the servers' logs and limits.{}",
             grouped(errors),
-            ExampleKind::Refused.seen(facts),
+            ExampleKind::Refused.seen(&facts.examples),
+            unplanned_hint(facts),
         )
     });
-    checked_if(facts.counts.ops() > 0, operations(facts), problem)
-}
-
-/// The operations of the whole run whose outcome is unknown.
-pub(super) fn unknown_operations(facts: &Facts) -> u64 {
-    facts.accounts.iter().map(|it| it.unknown.total()).sum()
+    let checked = checked_if(facts.counts.ops() > 0, operations(facts), problem);
+    unless_planned(facts, checked)
 }
 
 pub(super) fn unknown(facts: &Facts) -> Checked {
-    let unknown = unknown_operations(facts);
+    if has_cut_off_operations(facts) {
+        return not_asked("the run restarts a server");
+    }
+    let unknown = facts.unknown_operations();
     let problem = (unknown > 0).then(|| {
         let count = grouped(unknown);
-        if !facts.examples.iter().any(|it| ExampleKind::of(it) == ExampleKind::Unknown) {
+        let hint = unplanned_hint(facts);
+        if !facts.examples.iter().any(|it| it.kind == ExampleKind::Unknown) {
             return format!(
                 "Every operation that was sent must be answered, but it is unknown whether {count} operations took \
-                 effect; unless an event ended a server, find out why connections were lost."
+                 effect; unless an event ended a server, find out why connections were lost.{hint}"
             );
         }
         format!(
             "Every operation must succeed, but {count} failed, and it is unknown whether they took effect{}; look at the \
-             store's log.",
-            ExampleKind::Unknown.seen(facts)
+             store's log.{hint}",
+            ExampleKind::Unknown.seen(&facts.examples)
         )
     });
-    checked_if(facts.counts.ops() > 0, operations(facts), problem)
+    let checked = checked_if(facts.counts.ops() > 0, operations(facts), problem);
+    unless_planned(facts, checked)
 }
 
 pub(super) fn counts_of_both_sides(facts: &Facts) -> Checked {
@@ -200,7 +203,7 @@ fn store_totals(facts: &Facts) -> Checked {
     let Some(executed) = facts.store_executed else {
         return not_made("The store does not count these operations, or its counters were lost.");
     };
-    if unknown_operations(facts) > 0 {
+    if facts.unknown_operations() > 0 {
         return not_asked(
             "operations have an unknown outcome, and after a failover the store's totals may lack a server",
         );
@@ -268,7 +271,7 @@ pub(super) fn served_otherwise(facts: &RunFacts) -> Checked {
              were lost, or a cache has several servers",
         );
     }
-    let is_off = |it: &&ServedFacts| {
+    let is_off = |it: &&ServedRate| {
         (it.answered - it.served).abs() > SERVED_OFF_MAX * it.served.max(it.answered) + it.slack
     };
     let problem = facts.served.iter().find(is_off).map(|it| {
@@ -329,10 +332,15 @@ pub(super) fn not_linearizable(facts: &RunFacts) -> Checked {
             "--check-linearizability was given, but no history was recorded in which a read follows a write; look at \
              the clients' logs.",
         ),
-        Some(operations) => checked(
-            format!("{} recorded operations", grouped(operations)),
-            problem,
-        ),
+        Some(operations) => {
+            let mut on = format!("{} recorded operations", grouped(operations));
+            if facts.deleted_records > 0 {
+                let records = counted(facts.deleted_records as usize, "record");
+                on +=
+                    &format!("; left out: the gets that found nothing, on {records} with deletes");
+            }
+            checked(on, problem)
+        }
     }
 }
 

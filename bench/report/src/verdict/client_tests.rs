@@ -12,7 +12,7 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
 }
 
 pub(super) fn judge_run(facts: &RunFacts) -> Vec<Finding> {
-    super::judge_run(Some(facts)).finished().findings
+    super::judge_run(facts).finished().findings
 }
 
 /// The verdict on a run with only this finding.
@@ -76,12 +76,17 @@ pub fn good() -> Facts {
         repeated_answers: false,
         shares_machine: false,
         busiest_worker: Some(0.95),
-        servers: vec![ServerFacts {
+        servers: vec![ObservedServer {
             address: "a:1".into(),
             on_client_machine: Some(false),
             busiest_thread: Some(0.85),
         }],
         container_cores: None,
+        hides_evictions: false,
+        has_moved_keys: false,
+        may_restart: false,
+        leftover: None,
+        failed_operations: None,
     }
 }
 
@@ -99,8 +104,8 @@ pub(super) fn latency(micros: f64) -> LatencyMicros {
 }
 
 /// The comparison with a server's clock.
-pub(super) fn clock(gains: f64, bound: f64) -> ClockFacts {
-    ClockFacts {
+pub(super) fn clock(gains: f64, bound: f64) -> ClockComparison {
+    ClockComparison {
         name: "a:1".into(),
         rate: Some(Rate { gains, bound }),
     }
@@ -134,10 +139,12 @@ fn a_good_run_is_valid() {
 
 #[test]
 fn wrong_values_invalidate() {
-    let example = |facts: &mut Facts| facts.examples.push("key 7: no checksum".into());
     provoke("wrong-values", &["3 were damaged", "key 7"], |facts| {
         facts.checks.damaged = 3;
-        example(facts);
+        facts.examples.push(Example {
+            kind: ExampleKind::WrongValue,
+            text: "key 7: no checksum".into(),
+        });
     });
     provoke("wrong-values", &["1 stale"], |facts| facts.checks.stale = 1);
     provoke("wrong-values", &["2 another run's"], |facts| {
@@ -159,9 +166,10 @@ fn another_runs_values_are_no_fault_without_load() {
 fn errors_invalidate() {
     provoke("refused", &["4 were", "memory limit"], |facts| {
         facts.checks.errors = 4;
-        facts
-            .examples
-            .push("the server's memory limit is reached".into());
+        facts.examples.push(Example {
+            kind: ExampleKind::Refused,
+            text: "the server's memory limit is reached".into(),
+        });
     });
 }
 
@@ -170,6 +178,28 @@ fn unknown_operations_invalidate() {
     provoke("unknown", &["8,192"], |facts| {
         facts.accounts[0].unknown.gets = 8192;
         facts.accounts[0].served = None;
+    });
+}
+
+#[test]
+fn failed_operations_are_excused_only_by_planned_faults_or_a_restart() {
+    let fail = |facts: &mut Facts, unplanned| {
+        facts.checks.errors = 4;
+        facts.failed_operations = Some(FailedOperations {
+            planned: 4 - unplanned,
+            unplanned,
+            recovery_secs: 10,
+        });
+    };
+    provoke("planned-faults", &["4 operations failed"], |facts| {
+        fail(facts, 0)
+    });
+    provoke("refused", &["1 operation failed outside"], |facts| {
+        fail(facts, 1)
+    });
+    provoke("not-checked", &["when a server went down"], |facts| {
+        facts.accounts[0].unknown.gets = 8;
+        facts.may_restart = true;
     });
 }
 
@@ -415,7 +445,7 @@ fn the_verdict_is_that_of_the_gravest() {
     assert_eq!(verdict(&facts), Verdict::Qualified);
     facts.checks.errors = 1;
     assert_eq!(verdict(&facts), Verdict::Invalid);
-    // The rules of older programs have no verdict.
+    // An older result file may name a rule that the table lacks.
     assert_eq!(verdict_of("holds-back"), Verdict::Valid);
 }
 

@@ -4,12 +4,7 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
 use super::judgement::{Concern, Finding};
-use super::rules::{BOTH, RULES, place};
-use super::store::{LEFTOVER, MOVED_KEYS};
-use super::workload::MOSTLY_MISSES;
-
-/// A user asks for these checks, so a run that lacks their data has not done its job.
-const REQUESTED_CHECKS: [&str; 3] = ["not-linearizable", "lost-writes", "wrong-counters"];
+use super::rules::{RULES, place};
 
 impl Finding {
     /// Whether it questions a figure of a run that is not INVALID.
@@ -17,18 +12,12 @@ impl Finding {
         matches!(self.concern(), Concern::Doubt(_))
     }
 
-    pub(crate) fn concern(&self) -> Concern {
-        let says = |words| self.reason.contains(words);
-        match self.rule.as_str() {
-            "not-loaded" if says(LEFTOVER) || says(MOSTLY_MISSES) => Concern::Doubt(BOTH),
-            "not-checked" if says(MOVED_KEYS) => Concern::Doubt(BOTH),
-            "not-checked" if REQUESTED_CHECKS.into_iter().any(says) => {
-                Concern::Doubt("consistency")
-            }
-            rule => RULES
-                .get(place(rule))
-                .map_or(Concern::Note, |rule| rule.concern),
+    pub(crate) fn concern(&self) -> Concern<'_> {
+        if let Some(figure) = &self.figure {
+            return Concern::Doubt(figure);
         }
+        let rule = RULES.get(place(&self.rule));
+        rule.map_or(Concern::Note, |rule| rule.concern)
     }
 }
 
@@ -55,7 +44,9 @@ impl Serialize for Finding {
 
 #[cfg(test)]
 mod tests {
-    use crate::verdict::{CheckOutcome, CheckedRule, Judgement, Leftover, StoreFacts};
+    use crate::verdict::{
+        CheckOutcome, CheckedRule, Facts, Finding, Judgement, Leftover, good, judge,
+    };
 
     #[test]
     fn missing_data_are_a_doubt_only_for_a_requested_check() {
@@ -74,16 +65,16 @@ mod tests {
     }
 
     #[test]
-    fn moved_keys_and_leftovers_are_doubts() {
-        let store = StoreFacts {
+    fn moved_keys_and_leftovers_are_doubts_also_after_a_round_trip() {
+        let facts = Facts {
             hides_evictions: true,
             has_moved_keys: true,
             leftover: Some(Leftover::Surplus(7)),
-            ..StoreFacts::default()
+            ..good()
         };
-        let mut judgement = Judgement::default();
-        store.sharpen(&mut judgement);
-        let doubts = Vec::from_iter(judgement.findings.iter().map(|it| it.is_doubt()));
+        let file = serde_json::to_string(&judge(&facts).findings).unwrap();
+        let findings: Vec<Finding> = serde_json::from_str(&file).unwrap();
+        let doubts = Vec::from_iter(findings.iter().map(Finding::is_doubt));
         assert_eq!(doubts, [false, true, true]);
     }
 }

@@ -6,6 +6,7 @@ use batchkv_telemetry::Usage;
 use batchkv_workload::{Mix, SkewSample};
 use hdrhistogram::Histogram;
 
+use super::examples::Example;
 use crate::files::cluster::ClusterFigures;
 use crate::history::audit::Audit;
 use crate::history::increments::IncrementAudit;
@@ -37,8 +38,8 @@ pub struct Facts {
     pub written: u64,
     /// The checks from the first to the last request.
     pub checks: Checks,
-    /// One example of each kind of fault that occurred, as text.
-    pub examples: Vec<String>,
+    /// The first faults of each kind.
+    pub examples: Vec<Example>,
     pub accounts: Vec<Account>,
     /// Whether another store is measured. The client's own relay then reports the counts of the accounts.
     pub is_relayed: bool,
@@ -57,7 +58,7 @@ pub struct Facts {
     /// The delays of the window's probes, by program: the client, then the servers.
     pub delays: Vec<(String, Delays)>,
     /// The clocks of the servers and of client 0.
-    pub clocks: Vec<ClockFacts>,
+    pub clocks: Vec<ClockComparison>,
     /// The offered load; present in an open loop.
     pub offered: Option<Offered>,
     /// An operation's latency; `None` when nothing was measured.
@@ -68,9 +69,44 @@ pub struct Facts {
     pub shares_machine: bool,
     /// The part of the window, 0 to 1, in which the busiest worker's thread was busy; `None` when it is not known.
     pub busiest_worker: Option<f64>,
-    pub servers: Vec<ServerFacts>,
+    pub servers: Vec<ObservedServer>,
     /// The cores that a container allows the client, and those that were used of them in the window; `None` without a limit.
     pub container_cores: Option<(f64, f64)>,
+    /// Whether another store may evict records without telling it.
+    pub hides_evictions: bool,
+    /// Whether another store has moved keys between its servers.
+    pub has_moved_keys: bool,
+    /// Whether the run expects that a server of another store goes down and returns.
+    pub may_restart: bool,
+    /// A record that was there before the load, and that the run does not load.
+    pub leftover: Option<Leftover>,
+    /// Present if another store has recovered from its planned faults, and the audit has run.
+    pub failed_operations: Option<FailedOperations>,
+}
+
+impl Facts {
+    /// The operations of the whole run whose outcome is unknown.
+    pub fn unknown_operations(&self) -> u64 {
+        self.accounts.iter().map(|it| it.unknown.total()).sum()
+    }
+}
+
+/// The refused operations and those of unknown outcome, in a run with events.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct FailedOperations {
+    /// Those during a planned fault, or within `recovery_secs` after its end.
+    pub planned: u64,
+    pub unplanned: u64,
+    pub recovery_secs: u64,
+}
+
+/// A record of an earlier run, by its number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Leftover {
+    /// One of the first that this run inserts.
+    Inserted(u64),
+    /// One that lies far above the run's records.
+    Surplus(u64),
 }
 
 /// The facts of all clients together.
@@ -83,6 +119,10 @@ pub struct RunFacts {
     pub ops: Vec<u64>,
     /// The clients' windows.
     pub windows: Vec<Window>,
+    pub measured_secs: f64,
+    pub is_open_loop: bool,
+    /// The total latency of each measured operation.
+    pub latency_nanos: Histogram<u64>,
     /// The mean number of operations in progress, which the client counts directly, divided by throughput times mean latency.
     /// In an open loop the arrival rate replaces the throughput. `None` when nothing was measured.
     pub littles_law_ratio: Option<f64>,
@@ -91,6 +131,12 @@ pub struct RunFacts {
     pub histories: Option<u64>,
     /// A recorded history that is not linearizable, as text.
     pub violation: Option<String>,
+    /// The number of records with deletes. The histories leave out their gets that found nothing.
+    pub deleted_records: u64,
+    /// `None` if no member was read.
+    pub member_reads: Option<MemberReads>,
+    /// The first stale read of a member, unless the store allows those.
+    pub member_violation: Option<Violation>,
     /// The outcome of the audit of acknowledged writes; `None` when it was not asked for.
     pub audit: Option<Audit>,
     /// `None` if the mix has no increments.
@@ -99,26 +145,12 @@ pub struct RunFacts {
     /// Whether the links are those of a testbed, which is built to fill them.
     pub has_emulated_links: bool,
     /// The servers that told how much they served in the window.
-    pub served: Vec<ServedFacts>,
-}
-
-/// The latencies of a window.
-pub(crate) struct LatencyFacts<'a> {
-    /// In nanoseconds.
-    pub(crate) totals: &'a Histogram<u64>,
-    pub(crate) window_secs: f64,
-    pub(crate) is_open_loop: bool,
-}
-
-/// The reads of all members.
-pub(crate) struct MemberFacts<'a> {
-    pub(crate) reads: &'a MemberReads,
-    pub(crate) violation: Option<&'a Violation>,
+    pub served: Vec<ServedRate>,
 }
 
 /// A server's operations a second in the window.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ServedFacts {
+pub struct ServedRate {
     pub address: String,
     /// By the counts of all clients.
     pub answered: f64,
@@ -226,16 +258,16 @@ impl Gap {
 
 /// A client's comparison with another clock.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ClockFacts {
+pub struct ClockComparison {
     /// The owner of the clock: an address, or `client 0`.
     pub name: String,
     /// `None` when the clocks were not compared at both ends of the run.
     pub rate: Option<Rate>,
 }
 
-/// A client's facts about a server.
+/// A server, as one client has observed it.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ServerFacts {
+pub struct ObservedServer {
     pub address: String,
     /// Whether it runs on the client's machine; `None` when it did not report its machine.
     pub on_client_machine: Option<bool>,

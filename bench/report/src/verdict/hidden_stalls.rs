@@ -9,7 +9,7 @@
 
 use hdrhistogram::Histogram;
 
-use super::facts::LatencyFacts;
+use super::facts::RunFacts;
 use super::judgement::{Checked, checked, not_asked};
 use crate::text::millis_text;
 
@@ -21,18 +21,18 @@ const STALL_NANOS_MIN: u64 = 10_000_000;
 /// A caller must lose this long in all. In a short window a single delay would else be enough.
 const STALLED_SECS_MIN: f64 = 0.1;
 
-pub(super) fn hidden_stalls(facts: &LatencyFacts<'_>) -> Checked {
+pub(super) fn hidden_stalls(facts: &RunFacts) -> Checked {
     if facts.is_open_loop {
         return not_asked("an open loop's percentiles include its stalls");
     }
-    let totals = facts.totals;
+    let totals = &facts.latency_nanos;
     if totals.is_empty() {
         return not_asked("nothing was measured");
     }
     let problem = PERCENTILES.into_iter().find_map(|(name, quantile)| {
         let reported_nanos = totals.value_at_quantile(quantile);
         let share = time_share_beyond(totals, STALL_NANOS_MIN.max(FACTOR * reported_nanos));
-        if share <= 1.0 - quantile || share * facts.window_secs < STALLED_SECS_MIN {
+        if share <= 1.0 - quantile || share * facts.measured_secs < STALLED_SECS_MIN {
             return None;
         }
         Some(format!(
@@ -64,6 +64,7 @@ mod tests {
     use super::*;
     use crate::measurement::latency::LatencyPart;
     use crate::verdict::CheckOutcome;
+    use crate::verdict::run_tests::steady;
 
     /// Judges one caller, whose operations took these milliseconds so many times.
     fn judged(waits: &[(u64, u64)], is_open_loop: bool) -> Checked {
@@ -71,11 +72,12 @@ mod tests {
         for &(millis, count) in waits {
             totals.record_n(millis * 1_000_000, count).unwrap();
         }
-        let window_secs = totals.mean() * totals.len() as f64 / 1e9;
-        hidden_stalls(&LatencyFacts {
-            totals: &totals,
-            window_secs,
+        let measured_secs = totals.mean() * totals.len() as f64 / 1e9;
+        hidden_stalls(&RunFacts {
+            latency_nanos: totals,
+            measured_secs,
             is_open_loop,
+            ..steady()
         })
     }
 

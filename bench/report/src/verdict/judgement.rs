@@ -1,6 +1,6 @@
 //! What checks come to, and what several of them come to together.
 
-use std::fmt;
+use std::{fmt, mem};
 
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
@@ -25,19 +25,22 @@ impl fmt::Display for Verdict {
     }
 }
 
+/// The figures that most doubts concern.
+pub(super) const THROUGHPUT_AND_LATENCY: &str = "throughput and latency";
+
 /// The meaning of a finding for the figures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Concern {
+pub(crate) enum Concern<'a> {
     /// They are wrong, or not proven.
     Fault,
     /// The named figure may mislead.
-    Doubt(&'static str),
+    Doubt(&'a str),
     /// They are sound for the setting that the words describe.
     Setting(&'static str),
     Note,
 }
 
-impl Concern {
+impl Concern<'_> {
     pub(super) fn verdict(self) -> Verdict {
         match self {
             Self::Fault => Verdict::Invalid,
@@ -97,6 +100,26 @@ pub struct Finding {
     pub rule: String,
     /// A sentence: what was expected, what was seen, what to do.
     pub reason: String,
+    /// The figure that this finding puts in doubt, even if its rule is only a setting. Without it, the rule decides.
+    #[serde(default)]
+    pub(super) figure: Option<String>,
+}
+
+impl Finding {
+    pub(super) fn new(rule: &str, reason: String) -> Self {
+        Self {
+            rule: rule.into(),
+            reason,
+            figure: None,
+        }
+    }
+
+    pub(super) fn doubt(rule: &str, reason: String, figure: &str) -> Self {
+        Self {
+            figure: Some(figure.into()),
+            ..Self::new(rule, reason)
+        }
+    }
 }
 
 /// What a check returns: its outcome, and a text. For [`CheckOutcome::Spoke`] the text is the finding's reason.
@@ -141,8 +164,25 @@ pub struct Judgement {
 
 impl Judgement {
     pub fn find(&mut self, rule: &str, reason: String) {
+        self.findings.push(Finding::new(rule, reason));
+    }
+
+    /// Adds a rule's line, and its finding if it has one. With a `figure`, that finding is a doubt.
+    pub(super) fn add_outcome(
+        &mut self,
+        rule: &str,
+        (outcome, mut on): Checked,
+        figure: Option<&str>,
+    ) {
+        if outcome == CheckOutcome::Spoke {
+            self.findings.push(Finding {
+                rule: rule.into(),
+                reason: mem::replace(&mut on, "see the verdict".into()),
+                figure: figure.map(str::to_owned),
+            });
+        }
         let rule = rule.to_owned();
-        self.findings.push(Finding { rule, reason });
+        self.checked.push(CheckedRule { rule, outcome, on });
     }
 
     pub fn add(&mut self, other: Self) {

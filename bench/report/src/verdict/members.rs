@@ -1,14 +1,12 @@
 //! The check of the values that a reader has got from each member.
 
-use super::facts::MemberFacts;
+use super::facts::RunFacts;
 use super::judgement::{Checked, checked, checked_if, not_asked};
 use crate::text::grouped;
 
-pub(super) fn stale_members(facts: Option<&MemberFacts<'_>>) -> Checked {
-    let Some(MemberFacts { reads, violation }) = facts else {
-        return not_asked(
-            "only members are read, in a run with events or --check-linearizability; several clients are checked by the merge",
-        );
+pub(super) fn stale_members(facts: &RunFacts) -> Checked {
+    let Some(reads) = &facts.member_reads else {
+        return not_asked("only members are read, in a run with events or --check-linearizability");
     };
     if let Some(damaged) = &reads.damaged {
         let reason = format!(
@@ -19,7 +17,7 @@ pub(super) fn stale_members(facts: Option<&MemberFacts<'_>>) -> Checked {
     if reads.allows_stale {
         return not_asked(format!("the store allows stale values; {}", reads.words()));
     }
-    let problem = violation.map(|violation| {
+    let problem = facts.member_violation.as_ref().map(|violation| {
         let mut reads = violation.operations.iter().filter(|it| it.is_read);
         let member = reads.next_back().and_then(|it| it.member);
         let member = member.map_or("a member".into(), |number| format!("member {number}"));

@@ -16,7 +16,7 @@
 //! stutter    checks of programs that stop again and again
 //! hidden_stalls  the check of a closed loop's percentiles
 //! resources  checks of threads, machines, links, replicas
-//! store      what sharpens rules afterwards: records of earlier runs, evictions that are not counted, planned faults
+//! store      findings about another store: evictions that are not counted, moved keys, planned faults
 //! concern    whether a finding is a doubt or a setting
 //! causes     the findings that a user should read first
 //! examples   the examples of faults that findings show
@@ -54,27 +54,25 @@ pub use client_tests::good;
 pub use answers::MISSES_A_CLIENT;
 pub use answers::counts_do_not_fit;
 pub(crate) use causes::causes;
-pub use examples::ExampleKind;
+pub use examples::{Example, ExampleKind};
 pub use facts::{
-    ClockFacts, Delays, Facts, Machine, RunFacts, ServedFacts, ServerFacts, StaleReads, Stalls,
-    Window,
+    ClockComparison, Delays, Facts, FailedOperations, Leftover, Machine, ObservedServer, RunFacts,
+    ServedRate, StaleReads, Stalls, Window,
 };
-pub(crate) use facts::{LatencyFacts, MemberFacts};
 pub(crate) use judgement::Concern;
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
-use judgement::{Checked, not_asked};
-#[doc(hidden)]
+use judgement::{THROUGHPUT_AND_LATENCY, not_asked};
 pub use resources::BRIDGE_SCHEME;
 pub(crate) use resources::{LINK_FULL, is_store_on_loopback};
 pub use rules::markdown;
 pub(crate) use rules::verdict_of;
 use rules::{Check, RULES, place};
-pub use store::{FailedOperations, Leftover, StoreFacts};
 pub(crate) use store::{PLANNED_FAULTS, UNCHECKED_OF_STORES};
 pub use timing::gaps;
 pub use workload::skew_fault;
 
-use crate::text::counted;
+/// A user asks for these checks, so a run that lacks their data has not done its job.
+const REQUESTED_CHECKS: [&str; 3] = ["not-linearizable", "lost-writes", "wrong-counters"];
 
 impl Judgement {
     /// Adds a finding for missing data, and sorts everything by the table of rules.
@@ -85,43 +83,24 @@ impl Judgement {
             let is_note = verdict_of(rule) == Some(Verdict::Valid);
             match missing.iter_mut().find(|(why, _)| why == on) {
                 _ if *outcome != CheckOutcome::NotMade => {}
-                _ if is_note => self.findings.push(Finding {
-                    rule: rule.clone(),
-                    reason: on.clone(),
-                }),
+                _ if is_note => self.findings.push(Finding::new(rule, on.clone())),
                 Some((_, rules)) => rules.push(rule),
                 None => missing.push((on, vec![rule])),
             }
         }
-        let reason = |(why, rules): &(&str, Vec<&str>)| {
-            let rules = rules.join(", ");
-            format!("Not checked: {rules}. {why}")
-        };
-        let reasons: Vec<String> = missing.iter().map(reason).collect();
-        for reason in reasons {
-            self.find("not-checked", reason);
+        for (why, rules) in missing {
+            let reason = format!("Not checked: {}. {why}", rules.join(", "));
+            let is_requested = rules.iter().any(|rule| REQUESTED_CHECKS.contains(rule));
+            self.findings.push(if is_requested {
+                Finding::doubt("not-checked", reason, "consistency")
+            } else {
+                Finding::new("not-checked", reason)
+            });
         }
         self.findings
             .sort_by_key(|it| (place(&it.rule), answers::misses_a_client(&it.reason)));
         self.checked.sort_by_key(|checked| place(&checked.rule));
         self
-    }
-
-    /// Lets the line of a history that has passed say what the check has left out.
-    pub(crate) fn note_deleted_records(&mut self, records: u64) {
-        let is_passed = |it: &&mut CheckedRule| {
-            it.rule == "not-linearizable" && it.outcome == CheckOutcome::Fine
-        };
-        for line in self
-            .checked
-            .iter_mut()
-            .filter(is_passed)
-            .filter(|_| records > 0)
-        {
-            let records = counted(records as usize, "record");
-            line.on +=
-                &format!("; left out: the gets that found nothing, on {records} with deletes");
-        }
     }
 
     /// The most severe verdict of all findings.
@@ -134,55 +113,47 @@ impl Judgement {
 /// Whether this rule looks at one client only.
 pub fn is_of_a_client(rule: &str) -> bool {
     let rule = RULES.get(place(rule));
-    rule.is_some_and(|rule| matches!(rule.check, Check::Client(_)))
+    rule.is_some_and(|rule| matches!(rule.check, Check::Client(_) | Check::ClientOrDoubt(..)))
 }
 
 /// Applies the rules for one client.
 pub fn judge(facts: &Facts) -> Judgement {
-    apply(|check| match check {
-        Check::Client(check) => Some(check(facts)),
-        _ => None,
-    })
-}
-
-/// Applies the rules for all clients together. `None`: this is one of several clients, and `merge` will apply them.
-pub fn judge_run(facts: Option<&RunFacts>) -> Judgement {
-    let later = || not_asked("checked when the run's files are merged");
-    apply(|check| match check {
-        Check::Run(check) => Some(facts.map_or_else(later, check)),
-        _ => None,
-    })
-}
-
-pub(crate) fn judge_latencies(facts: &LatencyFacts<'_>) -> Judgement {
-    apply(|check| match check {
-        Check::Latency(check) => Some(check(facts)),
-        _ => None,
-    })
-}
-
-/// `None`: no member was read, or this is one of several clients.
-pub(crate) fn judge_members(facts: Option<&MemberFacts<'_>>) -> Judgement {
-    apply(|check| match check {
-        Check::Members(check) => Some(check(facts)),
-        _ => None,
-    })
-}
-
-fn apply(outcome: impl Fn(&Check) -> Option<Checked>) -> Judgement {
     let mut judgement = Judgement::default();
     for rule in &RULES {
-        let Some((outcome, mut on)) = outcome(&rule.check) else {
-            continue;
-        };
-        if outcome == CheckOutcome::Spoke {
-            judgement.find(
-                rule.name,
-                std::mem::replace(&mut on, "see the verdict".into()),
-            );
+        match rule.check {
+            Check::Client(check) => judgement.add_outcome(rule.name, check(facts), None),
+            Check::ClientOrDoubt(check, is_doubt) => {
+                let figure = is_doubt(facts).then_some(THROUGHPUT_AND_LATENCY);
+                judgement.add_outcome(rule.name, check(facts), figure);
+            }
+            Check::Excuses(findings) => judgement.findings.extend(findings(facts)),
+            Check::Run(_) | Check::EachAndAll(_) => {}
         }
-        let rule = rule.name.to_owned();
-        judgement.checked.push(CheckedRule { rule, outcome, on });
+    }
+    judgement
+}
+
+/// Applies the rules for all clients together.
+pub fn judge_run(facts: &RunFacts) -> Judgement {
+    let mut judgement = Judgement::default();
+    for rule in &RULES {
+        if let Check::Run(check) | Check::EachAndAll(check) = rule.check {
+            judgement.add_outcome(rule.name, check(facts), None);
+        }
+    }
+    judgement
+}
+
+/// Takes the place of [`judge_run`] in one of several clients. It leaves most of the run's rules to the merge.
+pub fn judge_one_of_several(facts: &RunFacts) -> Judgement {
+    let mut judgement = Judgement::default();
+    for rule in &RULES {
+        let checked = match rule.check {
+            Check::EachAndAll(check) => check(facts),
+            Check::Run(_) => not_asked("checked when the run's files are merged"),
+            Check::Client(_) | Check::ClientOrDoubt(..) | Check::Excuses(_) => continue,
+        };
+        judgement.add_outcome(rule.name, checked, None);
     }
     judgement
 }

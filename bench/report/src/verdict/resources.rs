@@ -1,8 +1,8 @@
 //! Checks of the bottleneck of a run: threads, machines, links, replicas.
 
-use super::facts::{Facts, Machine, RunFacts, ServerFacts};
+use super::facts::{Facts, Machine, ObservedServer, RunFacts};
 use super::judgement::{
-    CheckOutcome, Checked, CheckedRule, Judgement, checked, checked_if, not_asked, not_made,
+    CheckOutcome, Checked, Judgement, checked, checked_if, not_asked, not_made,
 };
 use crate::text::counted;
 
@@ -28,7 +28,7 @@ pub(super) fn clients_limit(facts: &Facts) -> Checked {
              (/proc), or the run ended early.",
         );
     };
-    let silent = |server: &&ServerFacts| server.busiest_thread.is_none();
+    let silent = |server: &&ObservedServer| server.busiest_thread.is_none();
     if let Some(server) = facts.servers.iter().find(silent) {
         return not_made(format!(
             "Server {} did not report the CPU time of its threads at both ends of the measured window; look at its log.",
@@ -48,12 +48,7 @@ impl Judgement {
         };
         self.findings.retain(|it| it.rule != RULE);
         self.checked.retain(|it| it.rule != RULE);
-        let (outcome, mut on) = compare_threads(worker, servers);
-        if outcome == CheckOutcome::Spoke {
-            self.find(RULE, std::mem::replace(&mut on, "see the verdict".into()));
-        }
-        let rule = RULE.to_owned();
-        self.checked.push(CheckedRule { rule, outcome, on });
+        self.add_outcome(RULE, compare_threads(worker, servers), None);
     }
 }
 
@@ -108,7 +103,7 @@ pub(super) fn shared_machine(facts: &Facts) -> Checked {
         server.on_client_machine == Some(true) || is_store_on_loopback(&server.address)
     });
     let here: Vec<&str> = here.map(|server| server.address.as_str()).collect();
-    let silent = |server: &&ServerFacts| server.on_client_machine.is_none();
+    let silent = |server: &&ObservedServer| server.on_client_machine.is_none();
     if let (true, Some(server)) = (here.is_empty(), facts.servers.iter().find(silent)) {
         return not_made(format!(
             "Server {} did not report its machine, or reported one that its address does not belong to, so \

@@ -2,16 +2,18 @@
 
 use std::fmt::Write;
 
-use super::facts::{Facts, LatencyFacts, MemberFacts, RunFacts};
+use super::facts::{Facts, RunFacts};
 use super::judgement::Concern::{Doubt, Fault, Note, Setting};
-use super::judgement::{Checked, Concern, Verdict};
-use super::{answers, hidden_stalls, members, resources, stutter, timing, updates, workload};
+use super::judgement::{Checked, Concern, Finding, THROUGHPUT_AND_LATENCY as BOTH, Verdict};
+use super::{
+    answers, hidden_stalls, members, resources, store, stutter, timing, updates, workload,
+};
 
 /// A rule: a problem that a check looks for, and its meaning for the figures.
 pub(super) struct Rule {
     /// The name in `summary.json`.
     pub(super) name: &'static str,
-    pub(super) concern: Concern,
+    pub(super) concern: Concern<'static>,
     pub(super) check: Check,
     /// When there is a finding.
     when: &'static str,
@@ -22,18 +24,21 @@ pub(super) enum Check {
     Client(fn(&Facts) -> Checked),
     /// Looks at all clients together.
     Run(fn(&RunFacts) -> Checked),
-    /// Looks at the latencies of a client, and again at those of all.
-    Latency(fn(&LatencyFacts<'_>) -> Checked),
-    /// Looks at the reads of all members.
-    Members(fn(Option<&MemberFacts<'_>>) -> Checked),
-    /// Has no check of its own. Its findings follow from the outcomes of other rules.
-    Derived,
+    /// Looks at the figures of each client, and again at those of all.
+    EachAndAll(fn(&RunFacts) -> Checked),
+    /// As `Client`, for a setting that becomes a doubt about throughput and latency if the second function holds.
+    ClientOrDoubt(fn(&Facts) -> Checked, fn(&Facts) -> bool),
+    /// Explains why other rules were not applied to a client. It has findings, but no line among the checked rules.
+    Excuses(fn(&Facts) -> Vec<Finding>),
 }
-use Check::{Client, Derived, Latency, Members, Run};
+use Check::{Client, ClientOrDoubt, EachAndAll, Excuses, Run};
 
-pub(super) const BOTH: &str = "throughput and latency";
-
-const fn rule(name: &'static str, concern: Concern, check: Check, when: &'static str) -> Rule {
+const fn rule(
+    name: &'static str,
+    concern: Concern<'static>,
+    check: Check,
+    when: &'static str,
+) -> Rule {
     Rule {
         name,
         concern,
@@ -57,7 +62,7 @@ pub(super) const RULES: [Rule; 46] = [
         "a sampled get returned a value that an acknowledged write of any worker of the same client had replaced"),
     rule("not-linearizable", Fault, Run(answers::not_linearizable),
         "`--check-linearizability`: a recorded history has no valid order"),
-    rule("stale-members", Fault, Members(members::stale_members),
+    rule("stale-members", Fault, Run(members::stale_members),
         "with events or `--check-linearizability`: a member's own answer to a get is stale although the store does not allow that, \
          or is damaged although it cannot be an earlier user's"),
     rule("lost-writes", Fault, Run(answers::lost_writes),
@@ -98,7 +103,7 @@ pub(super) const RULES: [Rule; 46] = [
         "a cluster has fewer live replicas than `--replicas` at the start or end of the measured window"),
     rule("stalled", Doubt(BOTH), Client(timing::stalled),
         "a server's rate stayed below a tenth of its usual rate for at least 1 s, and for three times the median latency. Or an operation waited over 1 s, and over ten times the median latency"),
-    rule("hidden-stalls", Doubt("latency percentiles"), Latency(hidden_stalls::hidden_stalls),
+    rule("hidden-stalls", Doubt("latency percentiles"), EachAndAll(hidden_stalls::hidden_stalls),
         "in a closed loop, the estimated p99 or p99.9 of an open loop exceeds both 10 ms and three times the measured one"),
     rule("rate-missed", Doubt("offered rate and latency"), Client(workload::rate_missed),
         "`--rate`: over 1 % of the operations were not answered in the measured window; the longest wait is named"),
@@ -108,11 +113,11 @@ pub(super) const RULES: [Rule; 46] = [
         "`--rate`: more than half of the mean latency, and over 1 ms, is the client's own lateness"),
     rule("dropped-arrivals", Doubt("latency"), Client(workload::dropped_arrivals),
         "`--rate`: operations were not sent or not answered, even seconds after the measured window"),
-    rule("not-checked", Setting("some checks lack their data, see --details"), Derived,
+    rule("not-checked", Setting("some checks lack their data, see --details"), Excuses(store::not_checked),
         "data for a rule are missing; the rule and the data are named"),
-    rule("planned-faults", Setting("operations failed during the planned faults"), Derived,
+    rule("planned-faults", Setting("operations failed during the planned faults"), Excuses(store::planned_faults),
         "another store failed operations only during events and the 10 s after them; it then recovered, and the audit ran"),
-    rule("not-loaded", Setting("--no-load"), Client(workload::not_loaded),
+    rule("not-loaded", Setting("--no-load"), ClientOrDoubt(workload::not_loaded, workload::has_other_records),
         "`--no-load`; or the store already has the records that the run inserts, or a quarter more records than it loads"),
     rule("not-verified", Setting("--no-verify, or no value was read"), Client(workload::not_verified),
         "`--no-verify`, or no value was read"),
@@ -140,13 +145,13 @@ pub(super) const RULES: [Rule; 46] = [
         "`--rate`: more than a tenth of the mean latency, and over 0.1 ms, is the client's own lateness"),
 ];
 
-/// A rule's place in the table. A rule that an older program had comes last.
+/// A rule's place in the table. An older result file may name a rule that the table lacks, which comes last.
 pub(super) fn place(rule: &str) -> usize {
     let place = RULES.iter().position(|known| known.name == rule);
     place.unwrap_or(RULES.len())
 }
 
-/// The verdict on a run with a finding of this rule; `None` for a rule that an older program had.
+/// The verdict on a run with a finding of this rule; `None` for a rule that the table lacks.
 pub(crate) fn verdict_of(rule: &str) -> Option<Verdict> {
     RULES.get(place(rule)).map(|rule| rule.concern.verdict())
 }

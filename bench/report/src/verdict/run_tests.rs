@@ -1,9 +1,10 @@
 use batchkv_telemetry::Usage;
 
 use crate::history::audit::Audit;
+use crate::measurement::latency::LatencyPart;
 
 use super::client_tests::{expect, judge_run, verdict_of};
-use super::{Finding, Machine, RunFacts, ServedFacts, Verdict, Window};
+use super::{Finding, Machine, RunFacts, ServedRate, Verdict, Window};
 
 /// Thirty seconds of two identical clients, with fluctuations of 2 %.
 pub(super) fn steady() -> RunFacts {
@@ -14,9 +15,15 @@ pub(super) fn steady() -> RunFacts {
             .map(|second| 100_000 + 1_000 * ripple[second % 7])
             .collect(),
         windows: vec![window("node2", 100.0), window("node3", 100.01)],
+        measured_secs: 30.0,
+        is_open_loop: false,
+        latency_nanos: LatencyPart::Total.histogram(),
         littles_law_ratio: Some(0.98),
         histories: None,
         violation: None,
+        deleted_records: 0,
+        member_reads: None,
+        member_violation: None,
         audit: None,
         misfits: Some(Vec::new()),
         machines: vec![quiet()],
@@ -43,8 +50,8 @@ fn quiet() -> Machine {
 }
 
 /// What a server counted of the 100,000 operations a second that the clients got from it.
-fn served(served: f64) -> ServedFacts {
-    ServedFacts {
+fn served(served: f64) -> ServedRate {
+    ServedRate {
         address: "a:1".into(),
         answered: 100_000.0,
         served,

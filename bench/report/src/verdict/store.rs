@@ -1,137 +1,82 @@
-//! What a client has learned of its store apart from the operations. It sharpens rules that have been applied.
+//! The findings that are particular to another store: its planned faults, and the checks that it makes impossible.
 
-use super::judgement::{CheckOutcome, Finding, Judgement};
-use crate::text::{counted, grouped};
+use super::facts::{Facts, FailedOperations};
+use super::judgement::{CheckOutcome, Checked, Finding, THROUGHPUT_AND_LATENCY, not_asked};
+use crate::text::counted;
 
 const UNTOLD_EVICTIONS: &str = "Not checked: evictions. The store does not count evicted records, so the run notices only \
                                            those that a get misses; give the store room for all records.";
-pub(super) const MOVED_KEYS: &str = "Not checked: the store's counts. It moved slots during the run, and the latencies include the redirects; \
+const MOVED_KEYS: &str = "Not checked: the store's counts. It moved slots during the run, and the latencies include the redirects; \
                           measure again for the figures of a cluster at rest.";
 const UNANSWERED: &str = "Not checked: the operations that were unanswered when a server went down. The other checks allow \
                           that each took effect, or did not.";
 /// The findings of `not-checked` that follow from no rule's outcome.
 pub(crate) const UNCHECKED_OF_STORES: [&str; 3] = [UNTOLD_EVICTIONS, MOVED_KEYS, UNANSWERED];
-pub(super) const LEFTOVER: &str = "The store should have only this run's records";
-const RULE: &str = "not-loaded";
+const NOT_CHECKED: &str = "not-checked";
 pub(crate) const PLANNED_FAULTS: &str = "planned-faults";
-/// The rules that a failed operation breaks. The mix counts only the operations that succeed.
-const BROKEN_BY_FAILURES: [&str; 3] = ["refused", "unknown", "wrong-mix"];
 
-/// See the module.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct StoreFacts {
-    /// Whether another store may evict records without telling it.
-    pub hides_evictions: bool,
-    /// Whether another store has moved keys between its servers.
-    pub has_moved_keys: bool,
-    /// Whether the run expects that a server of another store goes down and returns.
-    pub may_restart: bool,
-    /// A record that was there before the load, and that the run does not load.
-    pub leftover: Option<Leftover>,
-    /// Present if another store has recovered from its planned faults, and the audit has run.
-    pub failed_operations: Option<FailedOperations>,
-}
-
-/// The refused operations and those of unknown outcome, in a run with events.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct FailedOperations {
-    /// Those during a planned fault, or within `recovery_secs` after its end.
-    pub planned: u64,
-    pub unplanned: u64,
-    pub recovery_secs: u64,
-}
-
-impl FailedOperations {
-    fn sharpen(&self, judgement: &mut Judgement) {
-        let times = format!(
-            "the planned faults and the {} s after them",
-            self.recovery_secs
-        );
-        if self.unplanned > 0 {
-            let is_of_failures = |it: &&mut Finding| it.rule == "refused" || it.rule == "unknown";
-            for finding in judgement.findings.iter_mut().filter(is_of_failures) {
-                let count = counted(self.unplanned as usize, "operation");
-                finding.reason += &format!(" {count} failed outside {times}.");
-            }
-        } else if self.planned > 0 {
-            for rule in BROKEN_BY_FAILURES {
-                excuse(
-                    judgement,
-                    rule,
-                    "operations failed during the planned faults",
-                );
-            }
-            let reason = format!(
-                "{} failed during {times}. The store then recovered. The other checks allow that each operation of \
-                 unknown outcome took effect, or did not.",
-                counted(self.planned as usize, "operation")
-            );
-            judgement.find(PLANNED_FAULTS, reason);
-        }
+pub(super) fn not_checked(facts: &Facts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if facts.hides_evictions {
+        findings.push(Finding::new(NOT_CHECKED, UNTOLD_EVICTIONS.into()));
     }
-}
-
-/// A record of an earlier run, by its number.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Leftover {
-    /// One of the first that this run inserts.
-    Inserted(u64),
-    /// One that lies far above the run's records.
-    Surplus(u64),
-}
-
-impl StoreFacts {
-    pub(crate) fn sharpen(&self, judgement: &mut Judgement) {
-        if self.hides_evictions {
-            judgement.find("not-checked", UNTOLD_EVICTIONS.to_owned());
-        }
-        if self.has_moved_keys {
-            judgement.find("not-checked", MOVED_KEYS.to_owned());
-        }
-        if let Some(failed) = &self.failed_operations {
-            failed.sharpen(judgement);
-        } else if self.may_restart && excuse(judgement, "unknown", "the run restarts a server") {
-            judgement.find("not-checked", UNANSWERED.to_owned());
-        }
-        let (record, effect) = match self.leftover {
-            None => return,
-            Some(Leftover::Inserted(record)) => (
-                record,
-                "so the inserts overwrite records instead of adding new ones",
-            ),
-            Some(Leftover::Surplus(record)) => (
-                record,
-                "so the figures are those of a larger store than --records says",
-            ),
-        };
-        let reason = format!(
-            "{LEFTOVER}, but an earlier run has left record {}, {effect}; empty the store, \
-             or use another --data-dir or --key-prefix.",
-            grouped(record)
-        );
-        judgement.find(RULE, reason);
-        for line in judgement
-            .checked
-            .iter_mut()
-            .filter(|line| line.rule == RULE)
-        {
-            line.outcome = CheckOutcome::Spoke;
-            line.on = "see the verdict".into();
-        }
+    if facts.has_moved_keys {
+        findings.push(Finding::doubt(
+            NOT_CHECKED,
+            MOVED_KEYS.into(),
+            THROUGHPUT_AND_LATENCY,
+        ));
     }
+    if has_cut_off_operations(facts) {
+        findings.push(Finding::new(NOT_CHECKED, UNANSWERED.into()));
+    }
+    findings
 }
 
-/// Removes the finding of a rule. Returns whether the rule had one.
-fn excuse(judgement: &mut Judgement, rule: &str, why: &str) -> bool {
-    let mut lines = judgement.checked.iter_mut();
-    let Some(line) = lines.find(|it| it.rule == rule && it.outcome == CheckOutcome::Spoke) else {
-        return false;
+/// Whether operations have an unknown outcome because the run has restarted a server.
+pub(super) fn has_cut_off_operations(facts: &Facts) -> bool {
+    facts.may_restart && facts.failed_operations.is_none() && facts.unknown_operations() > 0
+}
+
+pub(super) fn planned_faults(facts: &Facts) -> Vec<Finding> {
+    let Some(failed) = only_planned_failures(facts) else {
+        return Vec::new();
     };
-    line.outcome = CheckOutcome::NotAsked;
-    line.on = why.into();
-    judgement.findings.retain(|it| it.rule != rule);
-    true
+    let reason = format!(
+        "{} failed during {}. The store then recovered. The other checks allow that each operation of \
+         unknown outcome took effect, or did not.",
+        counted(failed.planned as usize, "operation"),
+        fault_times(failed),
+    );
+    vec![Finding::new(PLANNED_FAULTS, reason)]
+}
+
+/// Turns the finding of a rule that any failed operation breaks into "not run", if all failures were planned.
+pub(super) fn unless_planned(facts: &Facts, checked: Checked) -> Checked {
+    if checked.0 == CheckOutcome::Spoke && only_planned_failures(facts).is_some() {
+        return not_asked("operations failed during the planned faults");
+    }
+    checked
+}
+
+/// The sentence that ends a finding about failed operations; empty unless some failed outside the planned faults.
+pub(super) fn unplanned_hint(facts: &Facts) -> String {
+    let Some(failed) = facts.failed_operations.filter(|it| it.unplanned > 0) else {
+        return String::new();
+    };
+    let count = counted(failed.unplanned as usize, "operation");
+    format!(" {count} failed outside {}.", fault_times(failed))
+}
+
+fn only_planned_failures(facts: &Facts) -> Option<FailedOperations> {
+    facts
+        .failed_operations
+        .filter(|it| it.planned > 0 && it.unplanned == 0)
+}
+
+fn fault_times(failed: FailedOperations) -> String {
+    format!(
+        "the planned faults and the {} s after them",
+        failed.recovery_secs
+    )
 }

@@ -1,6 +1,6 @@
 //! Checks of times: stalls, clocks, the clients' windows, latencies, and whether the throughput was steady.
 
-use super::facts::{ClockFacts, Facts, Gap, RunFacts, Stalls, Window};
+use super::facts::{ClockComparison, Facts, Gap, RunFacts, Stalls, Window};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
 use super::stutter::has_stop;
 use crate::measurement::statistics::{change, mean, median, standard_error};
@@ -123,7 +123,7 @@ pub(super) fn clock_rates(facts: &Facts) -> Checked {
     if facts.clocks.is_empty() {
         return not_asked("no server had a steady clock for the whole run");
     }
-    let is_off = |clock: &&ClockFacts| {
+    let is_off = |clock: &&ClockComparison| {
         let rate = clock.rate;
         rate.is_some_and(|rate| rate.gains.abs() - rate.bound > RATE_OFF_MAX)
     };
@@ -144,7 +144,8 @@ pub(super) fn clock_rates(facts: &Facts) -> Checked {
             1.0 + clock.rate.map_or(0.0, |rate| rate.gains)
         )
     });
-    let is_precise = |clock: &ClockFacts| clock.rate.is_some_and(|rate| rate.bound <= RATE_OFF_MAX);
+    let is_precise =
+        |clock: &ClockComparison| clock.rate.is_some_and(|rate| rate.bound <= RATE_OFF_MAX);
     checked_if(
         facts.clocks.iter().any(is_precise),
         format!(

@@ -193,7 +193,7 @@ fn clocks_that_do_not_go_alike_invalidate() {
         |facts| {
             let name = "b:1".into();
             let other = clock(-0.5, 0.0005);
-            facts.clocks.push(ClockFacts { name, ..other });
+            facts.clocks.push(ClockComparison { name, ..other });
         },
     );
     // A deviation within the error of the comparison is no fault.

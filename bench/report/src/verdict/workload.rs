@@ -2,10 +2,11 @@
 
 use batchkv_workload::{Kind, SkewSample};
 
-use super::answers::{operations, unknown_operations};
+use super::answers::operations;
 use super::examples::ExampleKind;
-use super::facts::Facts;
+use super::facts::{Facts, Leftover};
 use super::judgement::{Checked, checked, checked_if, not_asked, not_made};
+use super::store::unless_planned;
 use super::timing::expiry_hint;
 use crate::measurement::counts::Offered;
 use crate::measurement::statistics::chi_squared_sigmas;
@@ -17,7 +18,6 @@ const SKEW_SIGMAS_MAX: f64 = 6.0;
 const SKEW_OFF_MAX: f64 = 0.01;
 /// If fewer of the gets find a value, the figures are not those of reads.
 const HITS_MIN: f64 = 0.5;
-pub(super) const MOSTLY_MISSES: &str = "of the reads found nothing";
 /// At most this part of the mean latency may be the client's own lateness.
 const TARDY_MAX: f64 = 0.1;
 /// An idle thread needs up to this long to wake, which no flag cures.
@@ -32,7 +32,7 @@ const SETTINGS: &str = "the run's settings";
 pub(super) fn wrong_mix(facts: &Facts) -> Checked {
     let counts = facts.counts.by_kind();
     let wrong = facts.mix.check(&counts, facts.answered_apart).err();
-    let cause = match facts.checks.errors + unknown_operations(facts) {
+    let cause = match facts.checks.errors + facts.unknown_operations() {
         0 => "this is a fault of the benchmark, please report it",
         _ => "refused operations do not count, nor do those of unknown outcome",
     };
@@ -41,7 +41,8 @@ pub(super) fn wrong_mix(facts: &Facts) -> Checked {
         format!("The operations must be in the proportions {mix}, but {wrong}; {cause}.")
     });
     let has_enough = facts.counts.ops() >= OPERATIONS_MIN.max(facts.answered_apart);
-    checked_if(has_enough, operations(facts), problem)
+    // The mix counts only the operations that succeed.
+    unless_planned(facts, checked_if(has_enough, operations(facts), problem))
 }
 
 pub(super) fn wrong_skew(facts: &Facts) -> Checked {
@@ -112,7 +113,7 @@ pub(super) fn misses(facts: &Facts) -> Checked {
             "Every record that was loaded or written, and not deleted, must be found, but {} gets found nothing{}; \
              {cause}.{}",
             grouped(misses),
-            ExampleKind::Missing.seen(facts),
+            ExampleKind::Missing.seen(&facts.examples),
             expiry_hint(facts),
         )
     });
@@ -133,7 +134,7 @@ pub(super) fn misses(facts: &Facts) -> Checked {
 fn mostly_misses(facts: &Facts) -> Option<String> {
     let hits = facts.counts.hit_rate().filter(|hits| *hits < HITS_MIN)?;
     Some(format!(
-        "{:.1} % {MOSTLY_MISSES}, which is much cheaper for a server than a value: the figures are those \
+        "{:.1} % of the reads found nothing, which is much cheaper for a server than a value: the figures are those \
          of reads without values",
         100.0 * (1.0 - hits)
     ))
@@ -153,7 +154,7 @@ pub(super) fn not_loaded(facts: &Facts) -> Checked {
     if facts.is_cache {
         return not_asked("--cache has no load");
     }
-    let problem = (!facts.loaded).then(|| {
+    let without_load = (!facts.loaded).then(|| {
         let other = match facts.checks.foreign {
             0 => "".into(),
             foreign => format!(", and {} values read were another run's", grouped(foreign)),
@@ -164,7 +165,35 @@ pub(super) fn not_loaded(facts: &Facts) -> Checked {
              from faults; look at the hit rate, or load the records."
         )
     });
+    let problems = [facts.leftover.map(leftover_reason), without_load];
+    let problem = problems
+        .into_iter()
+        .flatten()
+        .reduce(|first, second| format!("{first} {second}"));
     checked(SETTINGS, problem)
+}
+
+/// Whether the store had other records than the workload assumes, so that `not-loaded` is more than a setting.
+pub(super) fn has_other_records(facts: &Facts) -> bool {
+    facts.leftover.is_some() || mostly_misses(facts).is_some()
+}
+
+fn leftover_reason(leftover: Leftover) -> String {
+    let (record, effect) = match leftover {
+        Leftover::Inserted(record) => (
+            record,
+            "so the inserts overwrite records instead of adding new ones",
+        ),
+        Leftover::Surplus(record) => (
+            record,
+            "so the figures are those of a larger store than --records says",
+        ),
+    };
+    format!(
+        "The store should have only this run's records, but an earlier run has left record {}, {effect}; empty the store, \
+         or use another --data-dir or --key-prefix.",
+        grouped(record)
+    )
 }
 
 pub(super) fn not_verified(facts: &Facts) -> Checked {

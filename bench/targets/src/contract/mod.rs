@@ -30,7 +30,6 @@ const HANG_UP_REPEATS_MAX: usize = 2;
 
 /// The reason for a diagnosis, which decides its trials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Occasion {
     /// The store is starting: only whether it answers a get, on two connections in turn.
     Start {
@@ -50,7 +49,6 @@ pub enum Occasion {
 
 /// The result of the trials. A text has several lines, with the cause and the cure.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Diagnosis {
     /// No trial has found a breach.
     Passed,

@@ -525,7 +525,9 @@ impl Checker {
         }
         self.worker.close_seconds(now);
         let mut stats = self.worker.stats.borrow_mut();
-        stats.example(|| format!("record {record} and others: {why}"));
+        stats.example_of(ExampleKind::Refused, || {
+            format!("record {record} and others: {why}")
+        });
         stats.add(now, self.server, &self.gain);
     }
 }

@@ -97,9 +97,11 @@ mod tests {
             sequence,
         };
         for format in [ValueFormat::Binary, ValueFormat::Text] {
-            let spec = Spec::new(Options::default())
-                .unwrap()
-                .with_value_format(format);
+            let spec = Spec::new(Options {
+                value_format: format,
+                ..Options::default()
+            })
+            .unwrap();
             let good = written(&spec, 7, stamp(1));
             let torn = [&good[..64], &written(&spec, 7, stamp(2))[64..]].concat();
             let mut changed = good.clone();
