@@ -11,7 +11,7 @@ use std::time::Instant;
 use batchkv_cli::credentials::credentials;
 use batchkv_cli::listen_address::address;
 use batchkv_client::Credentials;
-use batchkv_report::verdict::BRIDGE_SCHEME;
+use batchkv_report::files::flags::BRIDGE_SCHEME;
 use batchkv_security::AccessControl;
 use batchkv_targets::{FaultPlan, Target};
 use batchkv_workload::watchlist::hottest;
@@ -51,6 +51,8 @@ pub(crate) struct Config {
     pub(crate) hosts: Vec<String>,
     /// Another store, which is measured instead of servers of batchkv: the whole store, or each shard.
     pub(crate) targets: Vec<Target>,
+    /// The number of the store's servers, if the only target is a bridge to them.
+    pub(crate) bridged_servers: Option<usize>,
     /// The flags that only such a run has, for the result files.
     target_flags: Vec<(&'static str, String)>,
     /// Whether the targets may go down and return.
@@ -168,6 +170,7 @@ impl Config {
             target_flags: targets::flags(args, &targets),
             allows_stale_members: allows_stale_members(args)?,
             targets,
+            bridged_servers: Some(args.bridged_servers.len()).filter(|count| *count > 0),
             reconnects: !args.restarted_shards.is_empty(),
             started_store: targets::started_store(args),
             is_for_check: args.for_check,
@@ -235,7 +238,7 @@ impl Config {
 
     /// Whether the only target is a bridge to the store.
     pub(crate) fn has_bridge(&self) -> bool {
-        self.hosts[0].starts_with(BRIDGE_SCHEME)
+        self.bridged_servers.is_some()
     }
 
     /// Whether the client chooses among the members of another store.

@@ -257,6 +257,7 @@ fn facts(
         stale_reads: None,
         delays: outcome.snapshots.delays(),
         is_relayed: config.has_targets(),
+        bridged_servers: config.bridged_servers,
         store_executed: outcome.snapshots.executed,
         cluster: cluster(config, outcome),
         wall_strayed_secs: wall_strayed_secs(),
@@ -394,7 +395,7 @@ fn summary(
         busiest_worker: facts.busiest_worker,
         clients: 1,
         workload: workload(config)?,
-        flags: named(config.flags()),
+        flags: named(config.flags()).into(),
         host: Host::here(),
         commit: batchkv_version::COMMIT.into(),
         ..Summary::default()

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::bottleneck::{CPU_FULL, ResourceUse};
+use super::flags::Flags;
 use super::limits::{Bottleneck, ClientLimits, ConnectionAdvice, Resource};
 use super::server_cpu;
 use crate::text::{counted, grouped};
@@ -23,7 +24,7 @@ const THREAD_SETTINGS: [&str; 2] = ["io-threads", "num_threads"];
 
 /// The parts of a summary that describe its load.
 pub(super) struct RunLoad<'a> {
-    pub(super) flags: &'a BTreeMap<String, String>,
+    pub(super) flags: &'a Flags,
     /// Of the first server.
     pub(super) settings: &'a BTreeMap<String, String>,
     pub(super) clients: usize,
@@ -45,20 +46,17 @@ struct Load {
 impl Load {
     /// `None` if the summary lacks the flags.
     fn of(run: &RunLoad<'_>) -> Option<Self> {
-        let number = |name: &str| run.flags.get(name)?.parse::<usize>().ok();
         let store_threads = THREAD_SETTINGS
             .iter()
             .find_map(|name| run.settings.get(*name)?.parse().ok());
-        let by_default = number("threads")?.max(store_threads.unwrap_or(1));
+        let by_default = run.flags.threads()?.max(store_threads.unwrap_or(1));
         let pairs = run.clients * run.servers;
-        let options = run.flags.get("target-options");
         Some(Self {
-            connections: number("connections").unwrap_or(by_default),
+            connections: run.flags.connections().unwrap_or(by_default),
             in_flight: run.in_flight / pairs.max(1) as f64,
-            tasks: number("tasks")?,
-            has_given_tasks: !run.flags.contains_key("default-load")
-                && !run.flags.contains_key("rate-load"),
-            is_serial: options.is_some_and(|it| it.split(',').any(|option| option == "serial")),
+            tasks: run.flags.tasks()?,
+            has_given_tasks: run.flags.has_given_tasks(),
+            is_serial: run.flags.is_serial(),
         })
     }
 
@@ -84,8 +82,7 @@ impl ConnectionAdvice {
         used: &ResourceUse<'_>,
         limit: &Bottleneck,
     ) -> Option<Self> {
-        let is_other_store = run.flags.get("hosts")?.contains("://");
-        if !is_other_store || used.has_offered_rate {
+        if !run.flags.is_other_store() || used.has_offered_rate {
             return None;
         }
         let load = Load::of(run)?;

@@ -13,10 +13,6 @@ const RULES_OF_SAMPLES: [&str; 4] = ["crowded", "cpu-quota", "clients-limit", "l
 const TOO_SHORT: &str = "The operations took less than a second, which is too short to measure the use of CPUs and links, or a \
                          steady rate; raise --operations (YCSB's operationcount).";
 
-pub(super) fn is_counted(summary: &Summary) -> bool {
-    summary.flags.contains_key("operations")
-}
-
 /// Corrects a client's results, made for whole seconds, to a window of `secs`. `rate` is what an open loop offered a second.
 pub fn end_client_after(results: &mut Results, secs: f64, rate: Option<f64>) {
     let summary = &mut results.summary;

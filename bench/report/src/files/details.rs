@@ -242,7 +242,7 @@ fn checked(summary: &Summary, lines: &mut Lines) {
 
 fn circumstances(summary: &Summary, lines: &mut Lines) {
     let workload = |name: &str| summary.workload.get(name).map_or("?", String::as_str);
-    let flag = |name: &str| summary.flags.get(name).map_or("?", String::as_str);
+    let flag = |name: &str| summary.flags.text(name).unwrap_or("?");
     lines.add("workload", workload("line"));
     let (load, seed, fingerprint) = (flag("load"), flag("seed"), workload("fingerprint"));
     let text = format!("loaded by this run: {load}; seed {seed}, fingerprint {fingerprint}");

@@ -9,7 +9,6 @@ use batchkv_telemetry::{Series as Samples, csv_table};
 use crate::files::Results;
 use crate::files::directory::{ReadError, parse};
 use crate::files::nodes::{NodeSeries, Role};
-use crate::files::store_name;
 use crate::files::summary::Summary;
 use crate::measurement::counts::Kinds;
 
@@ -78,7 +77,7 @@ pub(super) fn read_nodes(
     let names = entries(dir, RESOURCES_PREFIX, ".csv")?;
     let are_known = names.len() == summary.per_server.len();
     // The clients see the members of another, replicated store as one server, and also the servers behind a bridge.
-    let are_replicas = store_name::of(summary).is_some() && summary.per_server.len() == 1;
+    let are_replicas = summary.flags.is_other_store() && summary.per_server.len() == 1;
     let unknown_share = if are_replicas { 1.0 } else { 0.0 };
     for (place, name) in names.iter().enumerate() {
         let mut samples = match read_samples(dir, name) {

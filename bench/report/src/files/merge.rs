@@ -13,7 +13,7 @@ use crate::files::Results;
 use crate::files::busiest_threads::one_per_program;
 use crate::files::cluster::ClusterFigures;
 use crate::files::conclusion::conclude;
-use crate::files::counted_window::{excuse_short_window, is_counted, whole_seconds};
+use crate::files::counted_window::{excuse_short_window, whole_seconds};
 use crate::files::deployment::{Deployment, has_only_clients};
 use crate::files::directory::{DEPLOYMENT_FILE, ReadError, SUMMARY_FILE, parse};
 use crate::files::gather::{
@@ -24,7 +24,7 @@ use crate::files::machines::machines;
 use crate::files::series::{Row, Series};
 use crate::files::summary::{ServerFigures, Summary, launcher_keys};
 use crate::files::sums::{merge_latency, merge_series, merge_summaries};
-use crate::files::{bridge_failures, gather_cpu, store_name};
+use crate::files::{bridge_failures, gather_cpu};
 use crate::history::linearizability::Linearizability;
 use crate::measurement::counts::Account;
 use crate::measurement::latency::{Latencies, LatencyPart};
@@ -67,7 +67,7 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
     threads.extend_from_slice(&store_threads);
     summary.busiest_threads = one_per_program(threads);
     summary.server_cpu = server_cpu;
-    if summary.is_bridged() {
+    if summary.flags.is_bridged() {
         let secs = summary.measured_secs;
         summary.bridge_cpu = gather_cpu::read_bridges(dir, &clients, start, secs, &mut faults);
     }
@@ -79,7 +79,7 @@ pub fn merge(dir: &Path) -> Result<Results, MergeError> {
     summary.deployment = parse(dir, DEPLOYMENT_FILE, Deployment::from_json).ok();
     count_incoming_links(&mut summary);
     let mut judgement = of_the_clients(&clients);
-    if summary.is_bridged() {
+    if summary.flags.is_bridged() {
         name_failed_programs(dir, &mut judgement, &mut summary);
     }
     if store_threads.len() >= summary.per_server.len() {
@@ -259,7 +259,7 @@ fn misfits(clients: &[Client], servers: &[Option<ServerTotals>]) -> Option<Vec<S
 
 /// Servers that left no statistics. Some may have joined a cluster later, and other stores write none.
 fn missing_servers(summary: &Summary, servers: &[Option<ServerTotals>]) -> Option<String> {
-    if store_name::of(summary).is_some() {
+    if summary.flags.is_other_store() {
         return None;
     }
     let (expected, found) = (summary.per_server.len(), servers.len());
@@ -354,7 +354,7 @@ fn served(summary: &Summary, reader_gets: u64) -> Vec<ServedRate> {
     let has_retries = { summary.cluster.as_ref() }.is_some_and(ClusterFigures::has_retries);
     let is_long = summary.measured_secs >= COUNTED_SECS_MIN;
     // The servers' counts are of one client's window, and in a run by count each client has its own.
-    let is_one_window = summary.clients == 1 || !is_counted(summary);
+    let is_one_window = summary.clients == 1 || !summary.flags.is_counted();
     // A read-modify-write is two operations for a server.
     let counts = &summary.counts;
     let each = counts.asked() as f64 / (counts.ops() as f64).max(1.0);
@@ -381,15 +381,7 @@ fn served(summary: &Summary, reader_gets: u64) -> Vec<ServedRate> {
 
 /// Clients that the run had, by the flag `client`, and that left no results.
 fn missing_clients(clients: &[Client]) -> Option<String> {
-    let place = |client: &Client| {
-        let (client, of) = client
-            .results
-            .summary
-            .flags
-            .get("client")?
-            .split_once('/')?;
-        Some((client.parse::<u32>().ok()?, of.parse::<u32>().ok()?))
-    };
+    let place = |client: &Client| client.results.summary.flags.client();
     let (_, expected) = place(&clients[0])?;
     let here: Vec<u32> = { clients.iter() }
         .filter_map(place)
@@ -429,7 +421,7 @@ fn common_secs(clients: &[Client], faults: &mut Vec<String>) -> usize {
     }
     let is_complete = |client: &Client| {
         let summary = &client.results.summary;
-        is_counted(summary) && secs(client) as f64 == summary.measured_secs.ceil()
+        summary.flags.is_counted() && secs(client) as f64 == summary.measured_secs.ceil()
     };
     if clients.iter().all(is_complete) {
         return longest;

@@ -6,7 +6,7 @@ use crate::files::deployment::{Placement, Testbed};
 use crate::files::lines::Lines;
 use crate::files::nodes::Role;
 use crate::files::summary::Summary;
-use crate::files::{bridge_cpu, server_cpu, store_name, verdict_lines};
+use crate::files::{bridge_cpu, server_cpu, verdict_lines};
 use crate::measurement::latency::LatencyMicros;
 use crate::text::percent;
 use crate::text::{grouped, millis_text};
@@ -27,7 +27,7 @@ pub(super) fn write(summary: &Summary, lines: &mut Lines) {
         return;
     }
     verdict_lines::write_short(summary, lines);
-    if summary.is_bridged() {
+    if summary.flags.is_bridged() {
         lines.add(
             "bridge",
             "a finding about the store may also come from the bridge or its client library",
@@ -174,7 +174,7 @@ fn own_queue(summary: &Summary, lines: &mut Lines) {
     let queued = (parts.fill.mean + parts.queue.mean) / total.mean;
     let is_deep = summary.in_progress_mean > QUEUE_LONG * f64::from(summary.clients);
     // The default load is deep only where that raises the rate. A testbed's load is sized for its links.
-    let is_chosen = summary.flags.contains_key("default-load") || summary.testbed().is_some();
+    let is_chosen = summary.flags.is_default_load() || summary.testbed().is_some();
     if queued > QUEUED_MAX && is_deep && !is_chosen {
         let text = format!(
             "{:.0} % of it is the client's own queue of {} operations; the default load, without flags for \
@@ -196,7 +196,7 @@ pub(super) fn deployment(summary: &Summary, lines: &mut Lines) {
             Some(Placement::Load) => "dealt by load",
             Some(Placement::Modulo) => "by p mod N",
             Some(Placement::Stored) => "as in the data directories",
-            _ if summary.flags.contains_key("shards") => "as --shards says",
+            _ if summary.flags.has_shards() => "as --shards says",
             Some(Placement::Given) | None => "as the servers' flags say",
         };
         let shares = summary.per_server.iter();
@@ -246,7 +246,7 @@ fn emulation(summary: &Summary, testbed: &Testbed, lines: &mut Lines) {
 
 /// What was answered, and how fast.
 pub(super) fn operations(summary: &Summary, lines: &mut Lines) {
-    if let Some(name) = store_name::of(summary) {
+    if let Some(name) = summary.store_name() {
         lines.add("store", name);
     }
     let rates = [
@@ -266,7 +266,7 @@ pub(super) fn operations(summary: &Summary, lines: &mut Lines) {
     lines.add("operations", text);
     let counts = &summary.counts;
     if let Some(rate) = summary.hit_rate
-        && summary.flags.contains_key("cache")
+        && summary.flags.is_cache()
     {
         let [gets, fills] = [counts.hits + counts.misses, counts.fills].map(grouped);
         let percent = 100.0 * rate;

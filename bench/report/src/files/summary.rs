@@ -10,6 +10,7 @@ use super::bridge_cpu::BridgeCpu;
 use super::busiest_threads::BusiestThread;
 use super::cluster::ClusterFigures;
 use super::deployment::{Deployment, Testbed};
+use super::flags::Flags;
 use super::kind_latency::{KindLatency, by_kind};
 use super::limits::{Bottleneck, ConnectionAdvice};
 use super::nodes::{NodeUsage, Role};
@@ -26,7 +27,7 @@ use crate::measurement::clock_offset::Offset;
 use crate::measurement::counts::{Counts, Kinds, Offered};
 use crate::measurement::latency::{Latencies, LatencyMicros, LatencyPart};
 use crate::measurement::pauses::Pauses;
-use crate::verdict::{BRIDGE_SCHEME, CheckedRule, Finding, Verdict, is_store_on_loopback};
+use crate::verdict::{CheckedRule, Finding, Verdict, is_store_on_loopback};
 
 /// Version of the file; it changes when a key changes its meaning or goes away.
 pub const FORMAT_VERSION: u32 = 2;
@@ -115,7 +116,7 @@ pub struct Summary {
     /// Name and value of all that defines the workload, and its fingerprint.
     pub workload: BTreeMap<String, String>,
     /// What the run was done with, by the names of its flags; the launcher's `command.txt` repeats it.
-    pub flags: BTreeMap<String, String>,
+    pub flags: Flags,
     pub host: Host,
     /// The source's commit.
     pub commit: String,
@@ -260,9 +261,10 @@ pub struct ServerFigures {
 impl Summary {
     /// Names run and client, or `all`, in every file.
     pub fn stamp(&self) -> String {
-        let client = self.flags.get("client");
-        let number = client.and_then(|client| client.split('/').next());
-        format!("{}.{}", self.run, number.unwrap_or("all"))
+        match self.flags.client() {
+            Some((index, _)) => format!("{}.{index}", self.run),
+            None => format!("{}.all", self.run),
+        }
     }
 
     /// The testbed, if the run's links were emulated.
@@ -270,10 +272,14 @@ impl Summary {
         self.deployment.as_ref()?.testbed.as_ref()
     }
 
-    /// Whether the clients have reached the store through bridges.
-    pub(super) fn is_bridged(&self) -> bool {
-        let hosts = self.flags.get("hosts");
-        hosts.is_some_and(|hosts| hosts.starts_with(BRIDGE_SCHEME))
+    /// The name of another store, with the version that it tells. `None` for batchkv's own protocol.
+    pub(super) fn store_name(&self) -> Option<String> {
+        let name = self.flags.store_name()?;
+        let mut servers = self.per_server.iter();
+        Some(match servers.find_map(|it| it.settings.get("store")) {
+            Some(version) => format!("{name} ({version})"),
+            None => name.to_owned(),
+        })
     }
 
     /// Whether the run has bridges and `--colocate` on real nodes. Programs then share a machine if their nodes have the same name.
@@ -281,7 +287,7 @@ impl Summary {
         let is_colocated = self.deployment.as_ref().is_some_and(|it| it.colocated);
         let mut servers = self.per_server.iter();
         let is_on_loopback = servers.any(|it| is_store_on_loopback(&it.address));
-        self.is_bridged() && is_colocated && !is_on_loopback && self.testbed().is_none()
+        self.flags.is_bridged() && is_colocated && !is_on_loopback && self.testbed().is_none()
     }
 
     /// Takes the window's latencies; throughput and operations in progress must be there.

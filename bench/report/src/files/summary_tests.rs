@@ -121,7 +121,8 @@ fn example_summary(secs: u64) -> Summary {
         busiest_worker: Some(0.5),
         clients: 1,
         workload: BTreeMap::from([("fingerprint".into(), "00".into())]),
-        flags: BTreeMap::from([("client".into(), "0/1".into()), ("seed".into(), "1".into())]),
+        flags: BTreeMap::from([("client".into(), "0/1".into()), ("seed".into(), "1".into())])
+            .into(),
         commit: "unknown".into(),
         ..Summary::default()
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::files::cluster::ClusterFigures;
-use crate::files::counted_window::{end_after, is_counted};
+use crate::files::counted_window::end_after;
 use crate::files::gather::Client;
 use crate::files::latency_log::LatencyLog;
 use crate::files::series::{Row, Series};
@@ -61,8 +61,6 @@ pub(super) fn merge_summaries(
     for summary in &summaries {
         counts.add(&summary.counts);
     }
-    let mut flags = summaries[0].flags.clone();
-    flags.remove("client");
     let total = |count: fn(&Row) -> u64| series.rows.iter().map(count).sum::<u64>();
     let rate = |count: u64| count as f64 / (series.secs() as f64).max(1.0);
     let per_server = merge_servers(&summaries, series);
@@ -70,7 +68,7 @@ pub(super) fn merge_summaries(
         |figure: fn(&Summary) -> f64| summaries.iter().map(|s| figure(s)).fold(0.0, f64::max);
     let busiest = summaries.iter().filter_map(|s| s.busiest_worker);
     // In a run by count a client has nothing in progress after its own window.
-    let in_progress = |s: &&Summary| match is_counted(s) {
+    let in_progress = |s: &&Summary| match s.flags.is_counted() {
         true => s.in_progress_mean * s.measured_secs / (series.secs() as f64).max(1.0),
         false => s.in_progress_mean,
     };
@@ -107,7 +105,7 @@ pub(super) fn merge_summaries(
         },
         clients: summaries.len() as u32,
         workload: merge_workloads(&summaries),
-        flags,
+        flags: summaries[0].flags.without_client(),
         busiest_threads: summaries
             .iter()
             .flat_map(|s| s.busiest_threads.clone())

@@ -64,6 +64,7 @@ pub fn good() -> Facts {
             ..StaleReads::default()
         }),
         is_relayed: false,
+        bridged_servers: None,
         store_executed: None,
         cluster: None,
         failures: Vec::new(),

@@ -43,6 +43,8 @@ pub struct Facts {
     pub accounts: Vec<Account>,
     /// Whether another store is measured. The client's own relay then reports the counts of the accounts.
     pub is_relayed: bool,
+    /// The number of the store's servers, if the client reaches them through a bridge.
+    pub bridged_servers: Option<usize>,
     /// The operations of all connections and clients that the other store counted during the run, if it counts them.
     pub store_executed: Option<Kinds>,
     /// `None` if the servers are in no cluster.

@@ -62,7 +62,6 @@ pub use facts::{
 pub(crate) use judgement::Concern;
 pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
 use judgement::{THROUGHPUT_AND_LATENCY, not_asked};
-pub use resources::BRIDGE_SCHEME;
 pub(crate) use resources::{LINK_FULL, is_store_on_loopback};
 pub use rules::markdown;
 pub(crate) use rules::verdict_of;

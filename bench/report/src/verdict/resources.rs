@@ -18,8 +18,6 @@ const IDLE_MIN: f64 = 0.05;
 pub(crate) const LINK_FULL: f64 = 0.9;
 /// Part of the CPU time that a container allows. The kernel slows programs down that use nearly all of it.
 const QUOTA_USED_MAX: f64 = 0.9;
-/// The prefix of the address of a store that the clients reach through bridges. The addresses of its servers follow, with commas.
-pub const BRIDGE_SCHEME: &str = "bridge://";
 
 pub(super) fn clients_limit(facts: &Facts) -> Checked {
     let Some(worker) = facts.busiest_worker else {
@@ -125,14 +123,13 @@ pub(super) fn shared_machine(facts: &Facts) -> Checked {
 }
 
 pub(super) fn bridge(facts: &Facts) -> Checked {
-    let mut addresses = facts.servers.iter().map(|server| &server.address);
-    let Some(servers) = addresses.find_map(|it| it.strip_prefix(BRIDGE_SCHEME)) else {
+    let Some(servers) = facts.bridged_servers else {
         return not_asked("the clients connect to the servers themselves");
     };
     let mut reason = "The clients reach the store through bridges. Latencies include the bridge, and a wrong answer may come from \
                       it or from its client library."
         .to_owned();
-    if servers.contains(',') {
+    if servers > 1 {
         reason += " Each server's rate is not known, and no server is read on its own.";
     }
     (CheckOutcome::Spoke, reason)

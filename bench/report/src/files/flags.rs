@@ -1,0 +1,123 @@
+//! The settings of a run: the key `flags` of `summary.json`. The file has them as text, by the names of their flags.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// `hosts` begins with this prefix if the clients reach the store through bridges. The store's servers follow, with commas.
+pub const BRIDGE_SCHEME: &str = "bridge://";
+
+/// The settings of a run. Only this type reads their text.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Flags(BTreeMap<String, String>);
+
+/// How the clients have reached the store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreAccess {
+    /// By batchkv's own protocol.
+    Native,
+    /// By the protocol of another store.
+    Relay,
+    /// Through a bridge beside each client.
+    Bridge,
+}
+
+impl From<BTreeMap<String, String>> for Flags {
+    fn from(flags: BTreeMap<String, String>) -> Self {
+        Self(flags)
+    }
+}
+
+impl Flags {
+    /// A flag's value as it is written, for display.
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    fn number<T: FromStr>(&self, name: &str) -> Option<T> {
+        self.text(name)?.parse().ok()
+    }
+
+    pub fn store_access(&self) -> StoreAccess {
+        match self.text("hosts") {
+            Some(hosts) if hosts.starts_with(BRIDGE_SCHEME) => StoreAccess::Bridge,
+            Some(hosts) if hosts.contains("://") => StoreAccess::Relay,
+            _ => StoreAccess::Native,
+        }
+    }
+
+    pub fn is_bridged(&self) -> bool {
+        self.store_access() == StoreAccess::Bridge
+    }
+
+    pub fn is_other_store(&self) -> bool {
+        self.store_access() != StoreAccess::Native
+    }
+
+    /// The name in another store's description, or else its URL. `None` for batchkv's own protocol.
+    pub fn store_name(&self) -> Option<&str> {
+        let name = self.text("store").or(self.text("hosts"));
+        name.filter(|_| self.is_other_store())
+    }
+
+    /// The client's index, and the number of clients. `None` for a whole run.
+    pub fn client(&self) -> Option<(u32, u32)> {
+        let (index, clients) = self.text("client")?.split_once('/')?;
+        Some((index.parse().ok()?, clients.parse().ok()?))
+    }
+
+    /// The flags of the whole run, from those of one of its clients.
+    pub fn without_client(&self) -> Self {
+        let mut flags = self.clone();
+        flags.0.remove("client");
+        flags
+    }
+
+    pub fn threads(&self) -> Option<usize> {
+        self.number("threads")
+    }
+
+    pub fn tasks(&self) -> Option<usize> {
+        self.number("tasks")
+    }
+
+    /// `None` if the client has chosen their number.
+    pub fn connections(&self) -> Option<usize> {
+        self.number("connections")
+    }
+
+    /// Whether the run ends after a number of operations, and not after a time.
+    pub fn is_counted(&self) -> bool {
+        self.0.contains_key("operations")
+    }
+
+    pub fn is_cache(&self) -> bool {
+        self.0.contains_key("cache")
+    }
+
+    pub fn has_shards(&self) -> bool {
+        self.0.contains_key("shards")
+    }
+
+    pub fn is_default_load(&self) -> bool {
+        self.0.contains_key("default-load")
+    }
+
+    /// Whether the user has chosen the number of tasks, which otherwise follows from the threads or from `--rate`.
+    pub fn has_given_tasks(&self) -> bool {
+        !self.is_default_load() && !self.0.contains_key("rate-load")
+    }
+
+    /// Whether another store gets only one command at a time on each connection.
+    pub fn is_serial(&self) -> bool {
+        let options = self.text("target-options").unwrap_or_default();
+        options.split(',').any(|option| option == "serial")
+    }
+
+    #[cfg(test)]
+    pub fn insert(&mut self, name: String, value: String) {
+        self.0.insert(name, value);
+    }
+}
