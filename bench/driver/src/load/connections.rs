@@ -31,6 +31,17 @@ use crate::load::worker::Worker;
 /// Time for a cluster's server to push its first map.
 const MAP_TIME: Duration = Duration::from_secs(4);
 
+/// Why a worker has no connections.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectFailure {
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(
+        "The server at {0} does not offer expiry, counters and conditional writes, which this workload needs; upgrade it."
+    )]
+    NoUpdates(String),
+}
+
 /// A worker's connections.
 pub(crate) struct WorkerConnections {
     /// Who owns which partition, as the connections learn it.
@@ -41,8 +52,6 @@ pub(crate) struct WorkerConnections {
     pub(crate) count: usize,
     /// Whether a scan goes over all records.
     pub(crate) can_scan: bool,
-    /// Whether all servers that were greeted know deadlines, counters and versions.
-    pub(crate) has_updates: bool,
     /// For another store with members: the member of each connection.
     pub(crate) members_in_use: Vec<MemberInUse>,
     /// Workers of the client.
@@ -76,7 +85,7 @@ impl WorkerConnections {
         index: usize,
         registry: &Arc<ServerRegistry>,
         pumps: &mut JoinSet<()>,
-    ) -> Result<Self, ConnectError> {
+    ) -> Result<Self, ConnectFailure> {
         let client_id = config.member.client_id(run);
         let options = ConnectOptions {
             client_id: Some(client_id),
@@ -104,19 +113,20 @@ impl WorkerConnections {
             for target in &config.targets {
                 firsts.push(greet_relay(target, &options, &mut members).await?);
             }
-            return Self::fixed(config, index, &options, firsts, members, pumps).await;
+            return Ok(Self::fixed(config, index, &options, firsts, members, pumps).await?);
         }
         let greeted = greet_each(&config.hosts, &options).await;
+        check_updates(config, &greeted)?;
         let mut answered = greeted.iter().flatten();
         if let Some(member) = answered.find(|greeting| greeting.is_of_cluster()) {
             let turns = connections_of(config, index, member.hello().threads as usize);
             let turns = NonZeroUsize::new(turns).unwrap_or(NonZeroUsize::MIN);
             let each = turns.saturating_mul(CONNECTIONS_PER_TURN);
             let greeted = greeted.into_iter().map(Result::ok).collect();
-            return Self::of_cluster(config, greeted, options, each, registry).await;
+            return Ok(Self::of_cluster(config, greeted, options, each, registry).await?);
         }
         let firsts = greeted.into_iter().collect::<Result<_, _>>()?;
-        Self::fixed(config, index, &options, firsts, Vec::new(), pumps).await
+        Ok(Self::fixed(config, index, &options, firsts, Vec::new(), pumps).await?)
     }
 
     /// Connects to servers that each have their partitions for good.
@@ -133,7 +143,6 @@ impl WorkerConnections {
         check_hosts(&config.hosts, &hellos, map)?;
         let routes = Arc::new(RoutingTable::new(map));
         let can_scan = firsts.iter().all(Greeting::can_scan);
-        let has_updates = config.has_targets() || firsts.iter().all(knows_updates);
         let mut links = Vec::new();
         for (server, (host, first)) in config.hosts.iter().zip(firsts).enumerate() {
             let count = connections_of(config, index, first.hello().threads as usize);
@@ -160,7 +169,6 @@ impl WorkerConnections {
             cluster: None,
             count: links.len(),
             can_scan,
-            has_updates,
             members_in_use,
             threads: config.threads,
             #[cfg(test)]
@@ -182,7 +190,6 @@ impl WorkerConnections {
         let met = met.filter_map(|(host, greeting)| Some((host.as_str(), greeting.as_ref()?)));
         let met: Vec<(&str, &Greeting)> = met.collect();
         check_seeds(&met)?;
-        let has_updates = greeted.iter().flatten().all(knows_updates);
         let (first_address, first) = met[0];
         let (first_address, first_number) = (first_address.to_owned(), first.hello().server_index);
         let routes = Arc::new(RoutingTable::new(first.map()));
@@ -218,7 +225,6 @@ impl WorkerConnections {
             count,
             can_scan: false,
             members_in_use: Vec::new(),
-            has_updates,
             threads: config.threads,
             #[cfg(test)]
             detour: None,
@@ -315,8 +321,21 @@ async fn greet_relay(
     greet_over_pipe(pipe, &target.to_string(), options).await
 }
 
-fn knows_updates(greeting: &Greeting) -> bool {
-    greeting.hello().features & FEATURE_UPDATES != 0
+/// Refuses a server whose hello lacks the updates that the workload needs. A relay never offers that feature: the
+/// configuration has checked its store.
+fn check_updates(
+    config: &Config,
+    greeted: &[Result<Greeting, ConnectError>],
+) -> Result<(), ConnectFailure> {
+    for (host, greeting) in config.hosts.iter().zip(greeted) {
+        if let Ok(greeting) = greeting
+            && config.spec.needs_updates()
+            && greeting.hello().features & FEATURE_UPDATES == 0
+        {
+            return Err(ConnectFailure::NoUpdates(host.clone()));
+        }
+    }
+    Ok(())
 }
 
 fn traffic<'a, X: PipelinedRequest + 'a>(

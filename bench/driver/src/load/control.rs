@@ -19,7 +19,7 @@ use crate::clock::{self, never};
 use crate::command::config::{Config, SCANS_NEED};
 use crate::command::config_error::{ConfigError, wrong};
 use crate::command::consistency_levels::ConsistencyLevels;
-use crate::load::connections::WorkerConnections;
+use crate::load::connections::{ConnectFailure, WorkerConnections};
 use crate::load::precise_timer::PreciseTimer;
 use crate::load::report::{Message, WorkerTotals};
 use crate::load::server_registry::ServerRegistry;
@@ -120,7 +120,11 @@ async fn work(
     let mut pumps = JoinSet::new();
     let links = match WorkerConnections::connect(config, run, index, registry, &mut pumps).await {
         Ok(links) => Rc::new(links),
-        Err(error) => {
+        Err(failure @ ConnectFailure::NoUpdates(_)) => {
+            let _ = report.send(Message::Failed(failure.to_string()));
+            return;
+        }
+        Err(ConnectFailure::Connect(error)) => {
             let text = error.to_string();
             let message = match error {
                 ConnectError::Order { .. } | ConnectError::Maps { .. } => {
@@ -227,13 +231,6 @@ fn misfit(config: &Config, links: &WorkerConnections) -> Option<ConfigError> {
     let has = |kind| spec.mix().share(kind) > 0.0;
     if has(Kind::Scan) && !links.can_scan {
         return Some(config.mix_flag.wrong(SCANS_NEED));
-    }
-    if spec.needs_updates() && !links.has_updates {
-        let reason = "a server is too old for --ttl, incr, cas and F-atomic; upgrade all servers, or leave these out";
-        return Some(match spec.ttl() {
-            Some(ttl) => wrong("ttl", format!("{ttl:?}"), reason),
-            None => config.mix_flag.wrong(reason),
-        });
     }
     if has(Kind::ReadModifyWrite) && links.cluster.as_ref().is_some_and(|it| !it.has_room()) {
         let reason = "a cluster takes get and put of a read-modify-write in one group of at most 16 KiB; allowed are shorter values";

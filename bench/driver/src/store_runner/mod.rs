@@ -104,12 +104,7 @@ fn is_launchers_directory(directory: &Path) -> bool {
     let Some(token) = name.strip_prefix(SCRATCH_PREFIX) else {
         return false;
     };
-    // Callers that were written for release 0.1.2 may use any token in /tmp and /dev/shm.
-    let is_temporary = matches!(
-        directory.parent().and_then(Path::to_str),
-        Some("/tmp" | "/dev/shm")
-    );
-    is_temporary || token.bytes().take_while(u8::is_ascii_hexdigit).count() == TOKEN_DIGITS
+    token.bytes().take_while(u8::is_ascii_hexdigit).count() == TOKEN_DIGITS
 }
 
 /// Returns when the store is to be stopped, or has failed.
