@@ -5,13 +5,13 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
-use nix::unistd::{SysconfVar, sysconf};
+use procfs_core::{CpuTime, KernelStats};
 
 use crate::link_counters::LinkCounters;
-use crate::proc_files::{self, CpuTicks, KernelStat, ProcessStat};
+use crate::proc_files::{self, resident_bytes, secs};
 use crate::resource_series::{COLUMNS, LINK_COLUMNS, PROCESS_SYSTEM_COLUMN, core_columns};
 use crate::shaping::shaped_rates;
-use crate::thread_times::{ThreadTimes, secs};
+use crate::thread_times::ThreadTimes;
 
 /// The reason that the counters cannot be read.
 pub type SampleError = io::Error;
@@ -34,11 +34,11 @@ impl ProgramUse {
     /// When the kernel's counters cannot be read.
     pub fn own() -> Result<Self, SampleError> {
         read("/proc/self/stat", |text| {
-            let process = proc_files::process_stat(text)?;
+            let process = proc_files::process_stat(text.as_bytes())?;
             Some(Self {
                 resident_bytes: resident_bytes(&process),
-                cpu_secs: secs(process.cpu_ticks),
-                system_secs: secs(process.system_ticks),
+                cpu_secs: secs(process.utime + process.stime),
+                system_secs: secs(process.stime),
             })
         })
     }
@@ -79,7 +79,7 @@ impl Sampler {
     /// # Errors
     /// When the kernel's counters cannot be read.
     pub fn columns() -> Result<Vec<String>, SampleError> {
-        let cores = kernel_stat()?.cores.len();
+        let cores = kernel_stat()?.cpu_time.len();
         let fixed = COLUMNS.iter().map(|column| (*column).to_owned());
         let last = LINK_COLUMNS.into_iter().chain([PROCESS_SYSTEM_COLUMN]);
         let last = last.map(str::to_owned);
@@ -107,7 +107,7 @@ impl Sampler {
         self.retransmissions = self.retransmissions.max(needed);
         self.links.add(interfaces, Instant::now());
         let mut row = vec![unix_time().as_secs_f64()];
-        row.extend(core_secs(&kernel.all_cores));
+        row.extend(core_secs(&kernel.total));
         row.extend([
             memory_used as f64,
             program.resident_bytes as f64,
@@ -118,10 +118,10 @@ impl Sampler {
             self.links.all.sent_packets as f64,
             tcp("OutSegs") as f64,
             self.retransmissions as f64,
-            kernel.context_switches as f64,
+            kernel.ctxt as f64,
             self.links.busy_secs,
         ]);
-        row.extend(kernel.cores.iter().flat_map(core_secs));
+        row.extend(kernel.cpu_time.iter().flat_map(core_secs));
         row.push(self.links.without_loopback.received_bytes as f64);
         row.push(self.links.without_loopback.sent_bytes as f64);
         row.push(program.system_secs);
@@ -141,7 +141,7 @@ fn read<T>(path: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Sampl
     })
 }
 
-fn kernel_stat() -> Result<KernelStat, SampleError> {
+fn kernel_stat() -> Result<KernelStats, SampleError> {
     read("/proc/stat", proc_files::kernel_stat)
 }
 
@@ -176,7 +176,7 @@ pub fn file_system(path: &Path) -> Option<String> {
     let path = std::path::absolute(path).ok()?;
     let existing = { path.ancestors() }.find_map(|path| path.canonicalize().ok())?;
     let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
-    proc_files::file_system(&mounts, &existing).map(str::to_owned)
+    proc_files::file_system(&mounts, &existing)
 }
 
 /// Seconds since 1970, by a clock that never jumps: the machine's clock at the first call, then a monotonic one.
@@ -200,16 +200,11 @@ pub fn unix_time_at(instant: Instant) -> Duration {
 }
 
 /// User, system, softirq and steal time of one core, or of all.
-fn core_secs(ticks: &CpuTicks) -> [f64; 4] {
-    [ticks.user, ticks.system, ticks.softirq, ticks.steal].map(secs)
-}
-
-pub(crate) fn resident_bytes(process: &ProcessStat<'_>) -> u64 {
-    let page_bytes = sysconf(SysconfVar::PAGE_SIZE)
-        .ok()
-        .flatten()
-        .unwrap_or(4096);
-    process.resident_pages * page_bytes.unsigned_abs()
+/// The system time includes interrupts. Columns that an old kernel does not have are 0.
+fn core_secs(ticks: &CpuTime) -> [f64; 4] {
+    let [irq, softirq, steal] =
+        [ticks.irq, ticks.softirq, ticks.steal].map(Option::unwrap_or_default);
+    [ticks.user + ticks.nice, ticks.system + irq, softirq, steal].map(secs)
 }
 
 #[cfg(test)]
@@ -227,6 +222,14 @@ mod tests {
             // On some kernels, times may go back by one tick; no other counter does.
             assert!(gauge || *after >= before - 0.02, "{name}: {before} {after}");
         }
+    }
+
+    #[test]
+    fn times_are_grouped_and_missing_columns_are_zero() {
+        let text = "cpu  11 2 33 4 5 6 7 8 0 0\ncpu0 1 2 3 4\nctxt 77\nbtime 1\nprocesses 5\n";
+        let stat = proc_files::kernel_stat(text).unwrap();
+        assert_eq!(core_secs(&stat.total), [13, 39, 7, 8].map(secs));
+        assert_eq!(core_secs(&stat.cpu_time[0]), [3, 3, 0, 0].map(secs));
     }
 
     #[test]

@@ -1,44 +1,16 @@
 //! Reads the few files of `/proc` that the counters are in: pure functions of a file's text.
+//!
+//! procfs-core parses the files of processes, cores, mounts and sockets. The others are parsed here: the library refuses a
+//! `meminfo` or an `snmp` that lacks any of its many rows, needs a space after an interface's name, and does not know `netstat`.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::path::Path;
 
-/// CPU time in ticks, of one core or of all, as `/proc/stat` adds it up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CpuTicks {
-    /// Programs, those with a lowered priority too.
-    pub user: u64,
-    /// The kernel, with interrupts.
-    pub system: u64,
-    pub softirq: u64,
-    /// Taken by other virtual machines of the host.
-    pub steal: u64,
-}
-
-/// What `/proc/stat` counts since the machine's start.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct KernelStat {
-    pub all_cores: CpuTicks,
-    pub cores: Vec<CpuTicks>,
-    pub context_switches: u64,
-}
-
-/// A process or a thread, by `/proc/PID/stat`.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ProcessStat<'a> {
-    pub name: &'a str,
-    pub state: &'a str,
-    pub parent: i32,
-    pub threads: u64,
-    pub cpu_ticks: u64,
-    /// The CPU time of the children whose end it has waited for.
-    pub reaped_ticks: u64,
-    /// The part of `cpu_ticks` in the kernel.
-    pub system_ticks: u64,
-    /// The part of `reaped_ticks` in the kernel.
-    pub reaped_system_ticks: u64,
-    pub resident_pages: u64,
-}
+use nix::unistd::{SysconfVar, sysconf};
+use procfs_core::net::{TcpNetEntries, TcpState};
+use procfs_core::process::{MountInfo, Stat};
+use procfs_core::{ExplicitSystemInfo, FromBufReadSI, FromRead, KernelStats};
 
 /// The traffic of a network interface since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,57 +42,50 @@ impl Traffic {
     }
 }
 
-/// `None` if the text has no line for all cores.
-pub(crate) fn kernel_stat(text: &str) -> Option<KernelStat> {
-    let mut stat = KernelStat::default();
-    let mut total = None;
-    for line in text.lines() {
-        let Some((name, rest)) = line.split_once(' ') else {
-            continue;
-        };
-        match name {
-            "cpu" => total = Some(cpu_ticks(rest)),
-            "ctxt" => stat.context_switches = rest.trim().parse().ok()?,
-            _ if name.starts_with("cpu") => stat.cores.push(cpu_ticks(rest)),
-            _ => {}
-        }
-    }
-    stat.all_cores = total?;
-    Some(stat)
-}
-
-/// Columns that an old kernel does not have are 0.
-fn cpu_ticks(columns: &str) -> CpuTicks {
-    let mut columns = columns.split_whitespace().map_while(|n| n.parse().ok());
-    let [user, nice, system, _idle, _iowait, irq, softirq, steal] =
-        std::array::from_fn(|_| columns.next().unwrap_or(0));
-    CpuTicks {
-        user: user + nice,
-        system: system + irq,
-        softirq,
-        steal,
+fn system() -> ExplicitSystemInfo {
+    let setting = |name, usual| {
+        sysconf(name)
+            .ok()
+            .flatten()
+            .map_or(usual, i64::unsigned_abs)
+    };
+    ExplicitSystemInfo {
+        // Only the start times of processes need it, and nothing here reads them.
+        boot_time_secs: 0,
+        // Linux tells every program 100, whatever the kernel's own ticks are.
+        ticks_per_second: setting(SysconfVar::CLK_TCK, 100),
+        page_size: setting(SysconfVar::PAGE_SIZE, 4096),
+        is_little_endian: cfg!(target_endian = "little"),
     }
 }
 
-/// The name is in parentheses and may have spaces and parentheses itself.
-pub(crate) fn process_stat(text: &str) -> Option<ProcessStat<'_>> {
-    const USER_TICKS: usize = 11; // counted from the column behind the name
-    const THREADS: usize = 17;
-    const RESIDENT_PAGES: usize = 21;
-    let (name, columns) = text.split_once('(')?.1.rsplit_once(')')?;
-    let columns: Vec<&str> = columns.split_whitespace().collect();
-    let column = |index: usize| columns.get(index)?.parse::<u64>().ok();
-    Some(ProcessStat {
-        name,
-        cpu_ticks: column(USER_TICKS)? + column(USER_TICKS + 1)?,
-        state: columns.first()?,
-        parent: column(1)? as i32,
-        threads: column(THREADS)?,
-        reaped_ticks: column(USER_TICKS + 2)? + column(USER_TICKS + 3)?,
-        system_ticks: column(USER_TICKS + 1)?,
-        reaped_system_ticks: column(USER_TICKS + 3)?,
-        resident_pages: column(RESIDENT_PAGES)?,
-    })
+/// Converts the kernel's ticks of CPU time.
+pub(crate) fn secs(ticks: u64) -> f64 {
+    ticks as f64 / system().ticks_per_second as f64
+}
+
+pub(crate) fn resident_bytes(process: &Stat) -> u64 {
+    process.rss * system().page_size
+}
+
+/// Parses `/proc/stat`.
+pub(crate) fn kernel_stat(text: &str) -> Option<KernelStats> {
+    KernelStats::from_buf_read(text.as_bytes(), &system()).ok()
+}
+
+/// Parses `/proc/PID/stat`, of a process or a thread. The name in it need not be UTF-8.
+pub(crate) fn process_stat(bytes: &[u8]) -> Option<Stat> {
+    Stat::from_read(bytes).ok()
+}
+
+/// The address and the inode of each listening socket in `/proc/net/tcp` or `/proc/net/tcp6`.
+pub(crate) fn listeners(text: &str) -> Vec<(SocketAddr, u64)> {
+    let sockets = TcpNetEntries::from_buf_read(text.as_bytes(), &system());
+    let sockets = sockets.into_iter().flat_map(|table| table.0);
+    let listening = sockets.filter(|socket| socket.state == TcpState::Listen);
+    listening
+        .map(|socket| (socket.local_address, socket.inode))
+        .collect()
 }
 
 /// A row of `/proc/meminfo`, in bytes.
@@ -167,17 +132,13 @@ pub(crate) fn protocol_counter(text: &str, protocol: &str, name: &str) -> Option
 }
 
 /// The kind of the file system that holds `path`, by the text of `/proc/self/mountinfo`: the last of the deepest mounts above it.
-pub(crate) fn file_system<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
-    let mount = |line: &'a str| {
-        let (mount, source) = line.split_once(" - ")?;
-        let point = Path::new(mount.split(' ').nth(4)?);
-        let depth = path
-            .starts_with(point)
-            .then(|| point.components().count())?;
-        Some((depth, source.split(' ').next()?))
-    };
-    let above = mounts.lines().filter_map(mount);
-    above.max_by_key(|(depth, _)| *depth).map(|(_, kind)| kind)
+pub(crate) fn file_system(mounts: &str, path: &Path) -> Option<String> {
+    let mounts = mounts
+        .lines()
+        .filter_map(|line| MountInfo::from_line(line).ok());
+    let above = mounts.filter(|mount| path.starts_with(&mount.mount_point));
+    let deepest = above.max_by_key(|mount| mount.mount_point.components().count());
+    deepest.map(|mount| mount.fs_type)
 }
 
 #[cfg(test)]
@@ -190,44 +151,36 @@ mod tests {
                       30 21 0:25 / /data rw - tmpfs tmpfs rw\n\
                       31 21 0:26 / /data rw - xfs /dev/sdb rw\n";
         let kind = |path| file_system(mounts, Path::new(path));
-        assert_eq!(kind("/data/kv"), Some("xfs"));
-        assert_eq!((kind("/database"), kind("here")), (Some("ext4"), None));
+        assert_eq!(kind("/data/kv").unwrap(), "xfs");
+        assert_eq!(kind("/database").unwrap(), "ext4");
+        assert_eq!(kind("here"), None);
     }
 
     #[test]
     fn cores_and_context_switches() {
-        let text = "cpu  11 2 33 4 5 6 7 8 0 0\ncpu0 1 2 3 4\nintr 9 9\nctxt 77\nbtime 1\n";
-        let ticks = |user, system, softirq, steal| CpuTicks {
-            user,
-            system,
-            softirq,
-            steal,
-        };
-        let expected = KernelStat {
-            all_cores: ticks(13, 39, 7, 8),
-            cores: vec![ticks(3, 3, 0, 0)],
-            context_switches: 77,
-        };
-        assert_eq!(kernel_stat(text), Some(expected));
-        assert_eq!(kernel_stat("ctxt 77\n"), None);
+        let text =
+            "cpu  11 2 33 4 5 6 7 8 0 0\ncpu0 1 2 3 4\nintr 9 9\nctxt 77\nbtime 1\nprocesses 5\n";
+        let stat = kernel_stat(text).unwrap();
+        assert_eq!(
+            (stat.total.user, stat.total.steal, stat.ctxt),
+            (11, Some(8), 77)
+        );
+        assert_eq!((stat.cpu_time[0].system, stat.cpu_time[0].steal), (3, None));
+        assert!(kernel_stat("ctxt 77\n").is_none());
     }
 
     #[test]
     fn a_process_whose_name_looks_like_columns() {
-        let text = "42 (a) R (b 7) S 1 42 42 0 -1 4194304 99 0 0 0 20 30 0 0 20 0 1 0 1408266 3133440 384 18446744073709551615";
-        let expected = ProcessStat {
-            name: "a) R (b 7",
-            state: "S",
-            parent: 1,
-            threads: 1,
-            cpu_ticks: 50,
-            reaped_ticks: 0,
-            system_ticks: 30,
-            reaped_system_ticks: 0,
-            resident_pages: 384,
-        };
-        assert_eq!(process_stat(text), Some(expected));
-        assert_eq!(process_stat("42 (a) S 1"), None);
+        let text = "42 (a) R (b 7) S 1 42 42 0 -1 4194304 99 0 0 0 20 30 0 0 20 0 1 0 1408266 3133440 384 18446744073709551615 \
+                    0 0 0 0 0 0 0 0 0 0 0 0";
+        let stat = process_stat(text.as_bytes()).unwrap();
+        assert_eq!(
+            (stat.comm.as_str(), stat.state, stat.ppid),
+            ("a) R (b 7", 'S', 1)
+        );
+        assert_eq!((stat.utime, stat.stime, stat.rss), (20, 30, 384));
+        assert!(process_stat(b"42 (a) S 1").is_none());
+        assert!(process_stat(b"").is_none());
     }
 
     #[test]

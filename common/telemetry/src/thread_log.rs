@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::path::Path;
 
+use crate::csv_table;
 use crate::kernel_counters::unix_time;
-use crate::thread_times::secs;
-use crate::{csv_table, proc_files};
+use crate::proc_files::{process_stat, secs};
 
 const COLUMNS: [&str; 6] = ["unix_time", "secs", "process", "thread", "name", "cpu_secs"];
 const WHOLE_PROCESS: i32 = 0;
@@ -87,13 +87,11 @@ impl ThreadSampler {
 /// The process and its threads. Each of them may end at any time, and then has no files.
 fn read_process(process: i32) -> Vec<Reading> {
     let read = |directory: &Path, thread: i32| {
-        let bytes = fs::read(directory.join("stat")).ok()?;
-        let text = String::from_utf8_lossy(&bytes);
-        let stat = proc_files::process_stat(&text)?;
+        let stat = process_stat(&fs::read(directory.join("stat")).ok()?)?;
         Some(Reading {
             id: ThreadId { process, thread },
-            name: stat.name.replace(char::is_control, " "),
-            cpu_ticks: stat.cpu_ticks,
+            name: stat.comm.replace(char::is_control, " "),
+            cpu_ticks: stat.utime + stat.stime,
         })
     };
     let directory = Path::new("/proc").join(process.to_string());

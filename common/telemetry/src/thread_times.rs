@@ -2,9 +2,7 @@
 
 use std::{fmt, fs, process};
 
-use nix::unistd::{SysconfVar, sysconf};
-
-use crate::proc_files;
+use crate::proc_files::{process_stat, secs};
 
 /// As text it has one line for each thread: its id, its CPU seconds and its name.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -31,12 +29,11 @@ impl ThreadTimes {
     pub(crate) fn with_kernel_names() -> Self {
         // A thread that has just ended has no file any more.
         let read = |thread: fs::DirEntry| {
-            let text = fs::read_to_string(thread.path().join("stat")).ok()?;
-            let stat = proc_files::process_stat(&text)?;
+            let stat = process_stat(&fs::read(thread.path().join("stat")).ok()?)?;
             Some(ThreadTime {
                 id: thread.file_name().to_str()?.parse().ok()?,
-                cpu_secs: secs(stat.cpu_ticks),
-                name: stat.name.into(),
+                cpu_secs: secs(stat.utime + stat.stime),
+                name: stat.comm,
             })
         };
         let threads = fs::read_dir("/proc/self/task").into_iter().flatten();
@@ -87,13 +84,6 @@ impl fmt::Display for ThreadTimes {
         }
         Ok(())
     }
-}
-
-/// Converts the kernel's ticks of CPU time.
-pub(crate) fn secs(ticks: u64) -> f64 {
-    // Linux tells every program 100, whatever the kernel's own ticks are.
-    let ticks_per_sec = sysconf(SysconfVar::CLK_TCK).ok().flatten().unwrap_or(100);
-    ticks as f64 / ticks_per_sec as f64
 }
 
 #[cfg(test)]

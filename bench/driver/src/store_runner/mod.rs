@@ -6,7 +6,6 @@
 //! - The exit code is 0 if the store ran until it was stopped, [`KILLED`] after a `KILL`, and else 1. The store's own code is
 //!   in the output: the launcher gives some codes a meaning. `--recheck-store` also has [`READS_FAIL`] and [`WRITES_FAIL`].
 
-mod listeners;
 mod processes;
 mod readiness;
 mod resource_files;

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use batchkv_security::Credentials;
 use batchkv_targets::{Diagnosis, Occasion, StoreAddress, Target};
-use batchkv_telemetry::Descendants;
+use batchkv_telemetry::{Descendants, listening_addresses};
 use tokio::time::{sleep, timeout};
 
-use super::listeners;
 use crate::command::args::RunStoreArgs;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -70,7 +69,7 @@ pub(super) async fn wait(
         sleep(RETRY_PAUSE).await;
         probed = Instant::now();
     }
-    let listeners = listeners::of(&Descendants::now()?.ids);
+    let listeners = listening_addresses(&Descendants::now()?.ids);
     if let Some(open) = listeners.iter().find(|it| it.ip().is_unspecified()) {
         notify(&format!(
             "the {noun} listens on {open}, which includes the node's public addresses; make it listen only on its {{address}}"
@@ -130,7 +129,7 @@ fn cause(address: &StoreAddress, fault: &str, last_breach: &LastBreach) -> anyho
     if let Some(text) = last_breach.text.as_ref().filter(|_| last_breach.is_final) {
         return Ok(breach_text(text));
     }
-    let listeners = listeners::of(&Descendants::now()?.ids);
+    let listeners = listening_addresses(&Descendants::now()?.ids);
     let url = address.to_string();
     let is_meant = |it: &std::net::SocketAddr| {
         url.ends_with(&format!("/{it}"))

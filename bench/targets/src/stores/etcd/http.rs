@@ -1,10 +1,15 @@
-//! The part of HTTP/1.1 that etcd's gateway needs. Requests are pipelined, which HTTP libraries do not offer.
+//! The part of HTTP/1.1 that etcd's gateway needs. Requests are pipelined, which HTTP clients do not offer.
+
+use httparse::{EMPTY_HEADER, Status};
 
 use crate::store::{Fault, Parsed};
-use crate::text::{line, number};
+use crate::text::number;
 
 /// No response to a transaction is longer.
 const RESPONSE_BYTES_MAX: u64 = 1 << 30;
+/// The limits of a head, and of the trailers. etcd sends fewer than ten headers, and a proxy adds some.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+const HEADERS_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Response {
@@ -24,27 +29,24 @@ pub(super) fn request(method_and_path: &str, headers: &str, body: &str, out: &mu
 
 /// The first response in `received`, and its length; `None` if it is incomplete.
 pub(super) fn response(received: &[u8]) -> Parsed<Response> {
-    let Some((head, mut at)) = line(received)? else {
+    let mut headers = [EMPTY_HEADER; HEADERS_MAX];
+    let mut head = httparse::Response::new(&mut headers);
+    let Some(at) = complete(head.parse(received), received)? else {
         return Ok(None);
     };
-    let status = head.strip_prefix(b"HTTP/1.");
-    let status = status.and_then(|rest| number(rest.get(2..5)?));
-    let status = status.ok_or_else(|| foreign(received))?;
-    let (mut length, mut is_chunked) = (None, false);
-    loop {
-        let Some((header, used)) = line(&received[at..])? else {
-            return Ok(None);
-        };
-        at += used;
-        let header = String::from_utf8_lossy(header).to_ascii_lowercase();
-        if header.is_empty() {
-            break;
-        }
-        if let Some(value) = header.strip_prefix("content-length:") {
-            length = number(value.trim().as_bytes()).filter(|length| *length <= RESPONSE_BYTES_MAX);
-        }
-        is_chunked |= header.starts_with("transfer-encoding:") && header.ends_with("chunked");
-    }
+    let status = head.code.expect("a complete head has a status").into();
+    let header = |name: &str| {
+        let found = head
+            .headers
+            .iter()
+            .find(|it| it.name.eq_ignore_ascii_case(name));
+        found.map(|it| it.value)
+    };
+    let length = header("content-length")
+        .and_then(number)
+        .filter(|length| *length <= RESPONSE_BYTES_MAX);
+    let is_chunked = header("transfer-encoding")
+        .is_some_and(|codings| codings.to_ascii_lowercase().ends_with(b"chunked"));
     let rest = &received[at..];
     let body = match length {
         _ if is_chunked => chunks(rest)?,
@@ -60,13 +62,15 @@ pub(super) fn response(received: &[u8]) -> Parsed<Response> {
 fn chunks(received: &[u8]) -> Parsed<Vec<u8>> {
     let (mut body, mut at) = (Vec::new(), 0);
     loop {
-        let Some((digits, used)) = line(&received[at..])? else {
+        let rest = &received[at..];
+        let Some((used, count)) = complete(httparse::parse_chunk_size(rest), rest)? else {
             return Ok(None);
         };
+        if count > RESPONSE_BYTES_MAX {
+            return Err(foreign(received));
+        }
         at += used;
-        let count = u64::from_str_radix(&String::from_utf8_lossy(digits), 16).ok();
-        let count = count.filter(|count| *count <= RESPONSE_BYTES_MAX);
-        let count = count.ok_or_else(|| foreign(received))? as usize;
+        let count = count as usize;
         if count == 0 {
             break;
         }
@@ -76,13 +80,19 @@ fn chunks(received: &[u8]) -> Parsed<Vec<u8>> {
         body.extend_from_slice(&chunk[..count]);
         at += count + 2;
     }
-    while let Some((trailer, used)) = line(&received[at..])? {
-        at += used;
-        if trailer.is_empty() {
-            return Ok(Some((at, body)));
-        }
+    let rest = &received[at..];
+    let mut trailers = [EMPTY_HEADER; HEADERS_MAX];
+    let trailers = complete(httparse::parse_headers(rest, &mut trailers), rest)?;
+    Ok(trailers.map(|(used, _)| (at + used, body)))
+}
+
+/// The part that httparse has found at the start of `received`; `None` if it is incomplete.
+fn complete<T, E>(parsed: Result<Status<T>, E>, received: &[u8]) -> Result<Option<T>, Fault> {
+    match parsed {
+        Ok(Status::Complete(part)) => Ok(Some(part)),
+        Ok(Status::Partial) if received.len() <= HEAD_BYTES_MAX => Ok(None),
+        Ok(Status::Partial) | Err(_) => Err(foreign(received)),
     }
-    Ok(None)
 }
 
 fn foreign(received: &[u8]) -> Fault {
