@@ -2,20 +2,26 @@
 //! sockets nor the client library: numbers go in, and files come out.
 //!
 //! ```text
-//! files/         a run's files and their merge; the printed summary
-//!  |  verdict/      the rules that decide whether a run is valid
-//!  |  history/      recorded operations, the check of linearizability, the audit for lost writes
-//!  '> measurement/  data types: counts, latencies, clocks
+//! terminal/      the printed summary
+//! analysis/      the merge of several clients, the bottleneck, and advice
+//! formats/       a run's files
+//! verdict/       the rules that decide whether a run is valid
+//! history/       recorded operations, the check of linearizability, the audit for lost writes
+//! measurement/   data types: counts, latencies, clocks
 //! text           numbers as text
 //! ```
+//!
+//! The program code of each folder uses only the folders below it.
 #![forbid(unsafe_code)]
 #![allow(
     missing_docs,
     reason = "only the load driver uses this crate, and the names of figures say what they are"
 )]
 
-pub mod files;
+pub mod analysis;
+pub mod formats;
 pub mod history;
 pub mod measurement;
+pub mod terminal;
 pub mod text;
 pub mod verdict;

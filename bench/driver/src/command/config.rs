@@ -11,7 +11,7 @@ use std::time::Instant;
 use batchkv_cli::credentials::credentials;
 use batchkv_cli::listen_address::address;
 use batchkv_client::Credentials;
-use batchkv_report::files::flags::BRIDGE_SCHEME;
+use batchkv_report::formats::flags::BRIDGE_SCHEME;
 use batchkv_security::AccessControl;
 use batchkv_targets::{FaultPlan, Target};
 use batchkv_workload::watchlist::hottest;

@@ -10,8 +10,8 @@ use batchkv_client::cluster::partition_group::Sending;
 use batchkv_client::routing_table::RoutingTable;
 use batchkv_protocol::Freshness;
 use batchkv_protocol::request::GROUP_BYTES_MAX;
-use batchkv_report::files::cluster::ClusterFigures;
 use batchkv_report::measurement::cluster::{Retries, Staleness, Trouble};
+use batchkv_report::measurement::cluster_figures::ClusterFigures;
 use batchkv_report::measurement::counts::Account;
 use batchkv_workload::{Kind, Spec};
 

@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use batchkv_protocol::PartitionMap;
-use batchkv_report::files::cluster::ClusterFigures;
 use batchkv_report::history::increments::IncrementAudit;
+use batchkv_report::measurement::cluster_figures::ClusterFigures;
 use batchkv_report::measurement::counts::{Account, Checks};
 use batchkv_report::verdict::Example;
 

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use batchkv_client::Credentials;
 use batchkv_protocol::{ClusterStatus, FullStatus};
-use batchkv_report::files::busiest_threads::BusiestThread;
-use batchkv_report::files::nodes::Role;
-use batchkv_report::files::server_report::ServerReport;
+use batchkv_report::formats::busiest_threads::BusiestThread;
+use batchkv_report::formats::nodes::Role;
+use batchkv_report::formats::server_report::ServerReport;
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_report::verdict::Delays;

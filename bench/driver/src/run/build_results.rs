@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use batchkv_report::files::Results;
-use batchkv_report::files::busiest_threads::one_per_program;
-use batchkv_report::files::conclusion::conclude;
-use batchkv_report::files::counted_window::end_client_after;
-use batchkv_report::files::host::Host;
-use batchkv_report::files::nodes::{NodeSeries, Role};
-use batchkv_report::files::series::Series;
-use batchkv_report::files::summary::{FORMAT_VERSION, Framing, Hottest, ServerFigures, Summary};
-use batchkv_report::files::sums::server_seconds;
+use batchkv_report::analysis::conclusion::conclude;
+use batchkv_report::analysis::counted_window::end_client_after;
+use batchkv_report::analysis::sums::server_seconds;
+use batchkv_report::formats::busiest_threads::one_per_program;
+use batchkv_report::formats::host::Host;
+use batchkv_report::formats::nodes::{NodeSeries, Role};
+use batchkv_report::formats::results::Results;
+use batchkv_report::formats::series::Series;
+use batchkv_report::formats::summary::{FORMAT_VERSION, Framing, Hottest, ServerFigures, Summary};
 use batchkv_report::history::audit::{Audit, CheckedClient, ClientAudit};
 use batchkv_report::history::increments::IncrementAudit;
 use batchkv_report::history::violation::Violation;
@@ -442,7 +442,7 @@ fn named(pairs: Vec<(&'static str, String)>) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use batchkv_report::files::summary::LatencyParts;
+    use batchkv_report::formats::summary::LatencyParts;
     use batchkv_report::measurement::latency::LatencyMicros;
 
     use super::*;

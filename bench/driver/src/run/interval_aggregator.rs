@@ -2,8 +2,8 @@
 
 use std::mem;
 
-use batchkv_report::files::latency_log::{LatencyLog, encode_coarsely};
-use batchkv_report::files::series::{Row, Series};
+use batchkv_report::formats::latency_log::{LatencyLog, encode_coarsely};
+use batchkv_report::formats::series::{Row, Series};
 use batchkv_report::measurement::latency::{Latencies, LatencyPart, PackedLatencies};
 use batchkv_report::text::millis_text;
 

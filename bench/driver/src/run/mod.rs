@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use batchkv_report::files::Results;
+use batchkv_report::formats::results::Results;
 use batchkv_report::verdict::MISSES_A_CLIENT;
 use batchkv_telemetry::metrics;
 use batchkv_version::{COMMIT, VERSION};

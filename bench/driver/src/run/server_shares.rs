@@ -2,10 +2,10 @@
 
 use batchkv_protocol::ClusterStatus;
 use batchkv_protocol::operator::{PartitionStatus, ServerState};
-use batchkv_report::files::cluster::{ClusterFigures, ClusterState, Leaders};
-use batchkv_report::files::series::Series;
-use batchkv_report::files::summary::ServerFigures;
-use batchkv_report::files::sums::server_parts;
+use batchkv_report::analysis::sums::server_parts;
+use batchkv_report::formats::series::Series;
+use batchkv_report::formats::summary::ServerFigures;
+use batchkv_report::measurement::cluster_figures::{ClusterFigures, ClusterState, Leaders};
 
 use crate::command::config::Config;
 use crate::command::verify::expected;

@@ -2,6 +2,7 @@
 
 pub mod clock_offset;
 pub mod cluster;
+pub mod cluster_figures;
 pub mod counts;
 pub mod latency;
 pub mod pauses;

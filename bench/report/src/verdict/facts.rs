@@ -7,12 +7,12 @@ use batchkv_workload::{Mix, SkewSample};
 use hdrhistogram::Histogram;
 
 use super::examples::Example;
-use crate::files::cluster::ClusterFigures;
 use crate::history::audit::Audit;
 use crate::history::increments::IncrementAudit;
 use crate::history::member_reads::MemberReads;
 use crate::history::violation::Violation;
 use crate::measurement::clock_offset::Rate;
+use crate::measurement::cluster_figures::ClusterFigures;
 use crate::measurement::counts::{Account, Checks, Counts, Kinds, Offered};
 use crate::measurement::latency::LatencyMicros;
 

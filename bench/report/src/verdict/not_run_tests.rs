@@ -1,7 +1,7 @@
 use super::client_tests::{clock, good, provoke};
 use super::{Facts, judge};
-use crate::files::cluster::{ClusterFigures, ClusterState};
 use crate::history::linearizability::{Linearizability, SectionChecked};
+use crate::measurement::cluster_figures::{ClusterFigures, ClusterState};
 use crate::measurement::counts::{Checks, Counts, Kinds};
 
 fn expect_not_run(rules: &[&str], change: impl FnOnce(&mut Facts)) {

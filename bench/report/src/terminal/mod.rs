@@ -1,0 +1,7 @@
+//! The summary as text for the terminal. Start at `report`.
+
+pub mod details;
+pub mod lines;
+pub mod overview;
+pub mod report;
+pub mod verdict_lines;
