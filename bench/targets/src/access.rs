@@ -17,12 +17,12 @@ use crate::options::{MINIMAL, Options};
 use crate::relay::{Opener, StoreConnection};
 use crate::run_settings::RunSettings;
 use crate::single_commands::SingleCommands;
-use crate::store::{Fault, PROBE_ATTEMPTS, Received, StoreProtocol, StoreStream, StreamSettings};
+use crate::store::{ATTEMPTS_MAX, Fault, Received, StoreProtocol, StoreStream, StreamSettings};
 
 /// Time for a connection to the store and its login. The driver waits for a hello a little longer.
 const OPEN_TIME: Duration = Duration::from_secs(3);
 /// Time for the reply to an optional command, once the store has ignored another one. It is likely to ignore all.
-const NEXT_PROBE_TIME: Duration = Duration::from_millis(250);
+const NEXT_DETECTION_TIME: Duration = Duration::from_millis(250);
 /// Time for a store to go on without a server. The driver allows a connection to be silent a little longer.
 pub const FAILOVER_TIME: Duration = Duration::from_secs(60);
 /// Pause between two attempts to find the server that goes on.
@@ -154,7 +154,9 @@ impl StoreAccess {
     async fn open_first<P: StoreProtocol>(&self) -> Result<StoreConnection<P>, Fault> {
         let protocol = P::new(&self.options.effective()).map_err(Fault::new)?;
         if self.run().has_members {
-            return self.open_probed(&protocol, self.chosen_host()).await;
+            return self
+                .open_with_detection(&protocol, self.chosen_host())
+                .await;
         }
         let (earlier, later) = self.endpoint.hosts.split_at(self.chosen_index());
         let mut hosts = later.iter().chain(earlier);
@@ -162,14 +164,15 @@ impl StoreAccess {
         while opened.is_err()
             && let Some(host) = hosts.next()
         {
-            opened = self.open_probed(&protocol, host).await;
+            opened = self.open_with_detection(&protocol, host).await;
         }
         let mut newest = opened?;
         if newest.protocol.sentinel_epoch().is_none() {
             return Ok(newest);
         }
         for host in hosts {
-            if let Ok(Ok(other)) = timeout(SENTINEL_TIME, self.open_probed(&protocol, host)).await
+            if let Ok(Ok(other)) =
+                timeout(SENTINEL_TIME, self.open_with_detection(&protocol, host)).await
                 && other.protocol.sentinel_epoch() > newest.protocol.sentinel_epoch()
             {
                 newest = other;
@@ -179,7 +182,7 @@ impl StoreAccess {
     }
 
     /// Connects to one server. The first connection also finds the optional commands.
-    async fn open_probed<P: StoreProtocol>(
+    async fn open_with_detection<P: StoreProtocol>(
         &self,
         protocol: &P,
         host: &str,
@@ -235,35 +238,37 @@ impl StoreAccess {
         if commands.is_empty() {
             return Ok(Arc::default());
         }
-        let mut stream = self.begin_probes(protocol, host).await?;
+        let mut stream = self.begin_detection(protocol, host).await?;
         if self.options.is_minimal {
             return Ok(commands.into());
         }
         let mut missing = Vec::new();
         let mut limit = OPEN_TIME;
         for command in commands {
-            let probed = timeout(limit, protocol.probe(command, &mut stream)).await;
-            if probed == Ok(Ok(true)) {
+            let is_taken = timeout(limit, protocol.takes_command(command, &mut stream)).await;
+            if is_taken == Ok(Ok(true)) {
                 continue;
             }
-            if probed.is_err() {
-                limit = NEXT_PROBE_TIME;
+            if is_taken.is_err() {
+                limit = NEXT_DETECTION_TIME;
             }
             missing.push(command);
             drop(stream);
-            let reopened = self.begin_probes(protocol, host).await;
+            let reopened = self.begin_detection(protocol, host).await;
             stream = reopened.map_err(|fault| stopped_by(command, &fault, &self.options))?;
         }
         Ok(missing.into())
     }
 
-    async fn begin_probes<P: StoreProtocol>(
+    async fn begin_detection<P: StoreProtocol>(
         &self,
         protocol: &P,
         host: &str,
     ) -> Result<StoreStream, Fault> {
         let begin = |mut stream| async move {
-            protocol.begin_probes(&self.endpoint, &mut stream).await?;
+            protocol
+                .begin_detection(&self.endpoint, &mut stream)
+                .await?;
             Ok(stream)
         };
         self.in_time::<P, _>(host, self.connect_and(host, begin))
@@ -277,7 +282,7 @@ impl StoreAccess {
         begin: impl Fn(StoreStream) -> Begun,
     ) -> Result<T, Fault> {
         let mut begun = begin(self.connect(host).await?).await;
-        for _ in 1..PROBE_ATTEMPTS {
+        for _ in 1..ATTEMPTS_MAX {
             if !begun.as_ref().is_err_and(|fault| fault.is_hang_up) {
                 break;
             }
@@ -294,7 +299,7 @@ impl StoreAccess {
     pub(crate) async fn ping<P: StoreProtocol>(&self) -> Result<(), Fault> {
         let protocol = P::new(&self.options.effective()).map_err(Fault::new)?;
         for host in &self.endpoint.hosts {
-            self.begin_probes(&protocol, host).await?;
+            self.begin_detection(&protocol, host).await?;
         }
         Ok(())
     }

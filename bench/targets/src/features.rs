@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::StoreAccess;
 use crate::single_commands::SingleAnswer;
-use crate::store::{Fault, PROBE_PAUSE, StoreProtocol};
+use crate::store::{ATTEMPT_PAUSE, Fault, StoreProtocol};
 
 const KEY: &[u8] = b"batchkv-feature";
 const REPLY_TIME: Duration = Duration::from_secs(3);
@@ -104,7 +104,7 @@ async fn execute<P: StoreProtocol>(
         if !matches!(answer, Ok(SingleAnswer::Error(..))) {
             break;
         }
-        sleep(PROBE_PAUSE * number).await;
+        sleep(ATTEMPT_PAUSE * number).await;
         answer = attempt().await;
     }
     answer

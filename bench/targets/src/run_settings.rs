@@ -19,11 +19,11 @@ pub struct RunSettings {
     pub has_expiry: bool,
     /// Whether the store must take conditional puts.
     pub has_conditional_puts: bool,
-    /// The run writes no record, so no probe may write one.
+    /// The run writes no record, so no check of the store may write one.
     pub only_reads: bool,
     /// The run writes records that have a value.
     pub overwrites: bool,
-    /// The start of all keys of the run, and of the probes' keys.
+    /// The start of all keys of the run, and of the keys with which the store is checked.
     pub key_prefix: String,
     /// The length of the run's longest key.
     pub key_bytes_max: usize,
@@ -43,7 +43,7 @@ pub struct RunSettings {
 
 impl RunSettings {
     /// The key with which the relay tries a store's commands. It never gets a value.
-    pub(crate) fn probe_key(&self) -> String {
+    pub(crate) fn scratch_key(&self) -> String {
         format!("{}batchkv-probe", self.key_prefix)
     }
 }

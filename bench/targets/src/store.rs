@@ -21,10 +21,10 @@ pub(crate) type StoreSocket = SecureStream<TcpStream>;
 
 /// Most bytes of one read from a store.
 const READ_BYTES: usize = 64 << 10;
-/// A store may fail at random, or shed load. So an error in reply to a probe counts only after this many attempts.
-pub(crate) const PROBE_ATTEMPTS: u32 = 12;
+/// A store may fail at random, or shed load. So an error in reply to a check counts only after this many attempts.
+pub(crate) const ATTEMPTS_MAX: u32 = 12;
 /// Each failed attempt lengthens the pause before the next one by this time.
-pub(crate) const PROBE_PAUSE: Duration = Duration::from_millis(10);
+pub(crate) const ATTEMPT_PAUSE: Duration = Duration::from_millis(10);
 /// The likely causes of a reply that does not fit its command.
 pub(crate) const OUT_OF_STEP: &str =
     "another protocol, or answers out of order, which --target-options serial avoids";
@@ -182,7 +182,7 @@ impl StoreStatus {
 /// Records that a store has removed by itself since its start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Removed {
-    /// To make room.
+    /// To free memory.
     pub(crate) evicted: u64,
     /// Because their time was over.
     pub(crate) expired: u64,
@@ -214,13 +214,13 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The commands that the protocol can do without, in the order in which they are [probed](Self::probe).
+    /// The commands that the protocol can do without, in the order in which they are [tried](Self::takes_command).
     fn optional_commands(&self, _run: &RunSettings) -> Vec<&'static str> {
         Vec::new()
     }
 
-    /// Logs in on a new connection for probes, and makes sure that the store answers a get.
-    fn begin_probes(
+    /// Logs in on a new connection for the detection of optional commands, and makes sure that the store answers a get.
+    fn begin_detection(
         &self,
         _endpoint: &Endpoint,
         _store: &mut StoreStream,
@@ -229,7 +229,7 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
     }
 
     /// Whether the store takes an optional command. Only after `Ok(true)` the connection is still usable.
-    fn probe(
+    fn takes_command(
         &self,
         _command: &'static str,
         _store: &mut StoreStream,
@@ -461,13 +461,13 @@ pub(crate) struct StoreStream {
 }
 
 impl StoreStream {
-    pub(crate) fn probe_key(&self) -> String {
-        self.settings.run.probe_key()
+    pub(crate) fn scratch_key(&self) -> String {
+        self.settings.run.scratch_key()
     }
 
     /// Sends an optional command and a get, as far as the connection may have both at once. Returns the part that must wait for
     /// the first reply. A store that ignores the command then shows that at once, by its reply to the get.
-    pub(crate) async fn begin_probe<'a>(
+    pub(crate) async fn send_with_get<'a>(
         &mut self,
         command: &[u8],
         get: &'a [u8],

@@ -113,7 +113,7 @@ impl Target {
         self.state.access.options.has_text_values
     }
 
-    /// Tries the rules of docs/your-store.md that the occasion asks for. `id` makes the probes' keys unique.
+    /// Tries the rules of docs/your-store.md that the occasion asks for. `id` makes the cases' keys unique.
     /// `warn` gets the likely cause of a silence, before the wait goes on.
     pub async fn try_contract(&self, occasion: Occasion, id: u16, warn: fn(&str)) -> Diagnosis {
         (self.address.kind.try_contract)(Arc::clone(&self.state), occasion, id, warn).await

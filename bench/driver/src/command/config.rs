@@ -78,8 +78,8 @@ pub(crate) struct Config {
     pub(crate) load_origin: LoadOrigin,
     /// Present if the default load has smaller batches than usual.
     pub(crate) reduction: Option<Reduction>,
-    /// Whether a trial fits the load to another store's speed.
-    pub(crate) has_load_trial: bool,
+    /// Whether a calibration fits the load to another store's speed.
+    pub(crate) has_calibration: bool,
     /// At most `in_flight`, so that each task has a share.
     pub(crate) tasks: u32,
     /// Operations per request on the wire, where a read-modify-write counts as two.
@@ -164,7 +164,7 @@ impl Config {
         if hosts.len() > 1 && spec.mix().share(Kind::Scan) > 0.0 {
             return Err(mix_flag.wrong(SCANS_NEED));
         }
-        let has_load_trial = load.is_open && !targets.is_empty();
+        let has_calibration = load.is_open && !targets.is_empty();
         Ok(Self {
             hosts,
             target_flags: targets::flags(args, &targets),
@@ -184,7 +184,7 @@ impl Config {
             seed: args.seed,
             load_origin: load.origin,
             reduction: load.reduction,
-            has_load_trial,
+            has_calibration,
             tasks: load.tasks,
             batch_size: load.batch_size,
             window: load.window,

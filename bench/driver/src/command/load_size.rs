@@ -1,7 +1,7 @@
 //! The size of a client's load: its tasks, their batches, and the bound on the operations in flight.
 //!
 //! The default load is the smallest that keeps threads and links busy. A larger one only waits in the client's queues.
-//! Its batches are halved until one has at most 8 MiB, and until another store [answers them in time](crate::run::load_trial).
+//! Its batches are halved until one has at most 8 MiB, and until another store [answers them in time](crate::run::calibration).
 //! On one server the default had 0.994 of the standard job's rate, in runs that were interleaved as by `compare --interleaved`.
 
 use batchkv_workload::{Kind, Spec};

@@ -106,9 +106,9 @@ fn only_reads(args: &RunArgs, spec: &Spec) -> bool {
 fn overwrites(args: &RunArgs, spec: &Spec, load: &LoadSize) -> bool {
     let kinds = [Kind::Update, Kind::ReadModifyWrite, Kind::CompareAndSet];
     let has_updates = kinds.into_iter().any(|kind| spec.mix().share(kind) > 0.0);
-    // The trial of the load sends puts of loaded records in place of all other writes.
-    let has_trial_puts = load.is_open && !args.no_load && spec.mix().share(Kind::Read) < 1.0;
-    has_updates || has_trial_puts || args.cache || args.check_linearizability.is_some()
+    // The calibration of the load sends puts of loaded records in place of all other writes.
+    let has_calibration_puts = load.is_open && !args.no_load && spec.mix().share(Kind::Read) < 1.0;
+    has_updates || has_calibration_puts || args.cache || args.check_linearizability.is_some()
 }
 
 /// See `Config::started_store`.

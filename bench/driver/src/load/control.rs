@@ -45,7 +45,7 @@ pub(crate) enum Command {
     /// Put the worker's share of the records, set its share of the counters to 0, and look for leftovers.
     Load,
     /// Send one batch of this size from each task to each server.
-    TryLoad(usize),
+    Calibrate(usize),
     /// Before the warm-up: batches have this size from now on, because the store is slow.
     ReduceBatches(usize),
     /// Begin the workload, as warm-up.
@@ -192,7 +192,7 @@ async fn follow_commands(
                 Some(Command::SetTasks(count)) => tasks.set_tasks(count),
                 Some(Command::Survey) => tasks.survey(),
                 Some(Command::Load) => tasks.load(),
-                Some(Command::TryLoad(batch_size)) => tasks.try_load(batch_size),
+                Some(Command::Calibrate(batch_size)) => tasks.calibrate(batch_size),
                 Some(Command::ReduceBatches(batch_size)) => tasks.reduce_batches(batch_size),
                 Some(Command::Run) => tasks.warm_up(),
                 Some(Command::Measure(start, secs)) => worker.stats.borrow_mut().measure(start, secs),

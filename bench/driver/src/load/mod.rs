@@ -2,8 +2,6 @@
 
 mod batch_ramp;
 pub(crate) mod buffer;
-#[cfg(test)]
-mod calibration_tests;
 pub(crate) mod cluster_stats;
 pub(crate) mod connections;
 pub(crate) mod control;
@@ -12,6 +10,8 @@ pub(crate) mod fault_log;
 mod inflight_budget;
 pub(crate) mod inflight_window;
 pub(crate) mod interval;
+#[cfg(test)]
+mod known_delay_tests;
 pub(crate) mod leftovers;
 pub(crate) mod memory;
 #[cfg(test)]

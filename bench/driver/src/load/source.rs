@@ -30,7 +30,7 @@ const SHORT_CLOSING_OPERATIONS: usize = 128;
 const SHORT_CLOSING_RECORDS: u64 = 16;
 /// Tells its random streams from those of `Phase`.
 const CLOSING_STREAM: u64 = 3;
-const TRIAL_STREAM: u64 = 1 << 32;
+const CALIBRATION_STREAM: u64 = 1 << 32;
 
 /// Where a task's operations come from.
 #[derive(Clone)]
@@ -43,7 +43,7 @@ pub(crate) enum Source {
     Run(Rc<RefCell<Run>>),
     /// Gets of this kind, of records that the worker's tasks divide among them; ends.
     Gets(StepKind, Rc<RefCell<IntoIter<u64>>>),
-    /// Gets and puts outside the workload, for the closing part or the trial of a load. Their number is fixed.
+    /// Gets and puts outside the workload, for the closing part or the calibration of a load. Their number is fixed.
     Mixed(MixedSteps),
 }
 
@@ -107,13 +107,13 @@ impl Source {
     }
 
     /// One batch for each server, with the workload's share of writes. The workload's streams stay untouched.
-    pub(crate) fn trial(config: &Config, task: u32, batch_size: usize) -> Self {
+    pub(crate) fn calibration(config: &Config, task: u32, batch_size: usize) -> Self {
         let client = config.member.client.into();
         let mut random = Random::new(&[
             config.seed,
             client,
             task.into(),
-            TRIAL_STREAM + batch_size as u64,
+            CALIBRATION_STREAM + batch_size as u64,
         ]);
         let share = |kind| config.spec.mix().share(kind);
         let put_share = if config.cache {

@@ -171,10 +171,13 @@ impl TaskSet {
     }
 
     /// Sends one batch of this size from each task to each server, to see how long the store needs for it.
-    pub(super) fn try_load(&mut self, batch_size: usize) {
+    pub(super) fn calibrate(&mut self, batch_size: usize) {
         self.worker.stats.borrow_mut().stop(clock::now());
         for number in self.numbers(self.config.tasks) {
-            self.spawn_planned(number, Source::trial(&self.config, number, batch_size));
+            self.spawn_planned(
+                number,
+                Source::calibration(&self.config, number, batch_size),
+            );
         }
     }
 

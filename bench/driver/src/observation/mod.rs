@@ -1,9 +1,9 @@
 //! Observes everything except the load: the servers, the threads and this machine.
 
+mod delay_samples;
 mod member_link;
 pub(crate) mod member_readers;
 pub(crate) mod metrics;
-mod probes;
 pub(crate) mod sampling;
 pub(crate) mod snapshots;
 pub(crate) mod status;

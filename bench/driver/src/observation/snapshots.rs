@@ -15,7 +15,7 @@ use batchkv_report::verdict::Delays;
 use batchkv_targets::Target;
 use batchkv_telemetry::{Container, ThreadTimes, machine};
 
-use super::probes::Probes;
+use super::delay_samples::DelaySampler;
 use super::status::{self, ServerStatus, StatusLines, busiest, is_own};
 use crate::clock::unix_secs;
 use crate::command::config::Config;
@@ -30,7 +30,7 @@ pub(crate) struct Snapshots {
     credentials: Credentials,
     servers: Vec<ObservedServer>,
     looks: Vec<StatusSample>,
-    probes: Probes,
+    delay_sampler: DelaySampler,
     /// After a lost connection the counters may be those of another server.
     has_reconnected: bool,
     /// The operations that the servers have counted during the whole run.
@@ -96,7 +96,7 @@ impl Snapshots {
     /// Looks at all threads and servers, and reconnects where a connection was lost.
     /// When `limit` ends, the servers that have not answered yet are left out of this sample and of all later ones.
     pub(crate) async fn look_until(&mut self, limit: impl Future<Output = ()>, in_window: bool) {
-        self.probes.stop();
+        self.delay_sampler.stop();
         let mut sample = StatusSample {
             in_window,
             secs: unix_secs(Instant::now()),
@@ -142,22 +142,22 @@ impl Snapshots {
         }
     }
 
-    /// Probes until the next look. Only client 0 probes the servers, so their work does not grow with the clients.
-    pub(crate) fn start_probes(&mut self, config: &Config) {
+    /// Samples delays until the next look. Only client 0 samples the servers, so their work does not grow with the clients.
+    pub(crate) fn start_delay_samples(&mut self, config: &Config) {
         let secs = config.measured_secs;
-        self.probes.start("the client", None, secs);
+        self.delay_sampler.start("the client", None, secs);
         let servers = self.servers.iter().filter(|_| config.member.client == 0);
         for server in servers {
             if let Some(lines) = &server.lines {
-                self.probes
+                self.delay_sampler
                     .start(&server.host, Some(Arc::clone(&lines.quick)), secs);
             }
         }
     }
 
-    /// The delays of the window's probes, by program; the client's come first.
+    /// The sampled delays of the window, by program; the client's come first.
     pub(crate) fn delays(&self) -> Vec<(String, Delays)> {
-        let mut delays = self.probes.delays();
+        let mut delays = self.delay_sampler.delays();
         for (name, delays) in &mut delays {
             let server = self.servers.iter().position(|it| it.host == *name);
             let window = server.and_then(|server| self.window_of(server));

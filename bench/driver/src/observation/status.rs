@@ -31,7 +31,7 @@ pub(crate) type StatusLine = Connection<NoRequest>;
 /// The connections to one server.
 #[derive(Debug)]
 pub(crate) struct StatusLines {
-    /// For probes and readings of the clock, whose answers must be quick.
+    /// For samples of delays and readings of the clock, whose answers must be quick.
     pub(crate) quick: Arc<StatusLine>,
     /// For statuses with the CPU time of each thread. `None` if `quick` is the only connection.
     threads: Option<StatusLine>,

@@ -1,7 +1,7 @@
 //! Tries another store's contract.
 //!
-//! A store that the launcher has started gets all trials before the run. A running store gets two gets before the run, all trials
-//! when the run has trouble, and else the trial of the order after the run.
+//! A store that the launcher has started gets all cases before the run. A running store gets two gets before the run, all cases
+//! when the run has trouble, and else the case of the order after the run.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use crate::terminal::say;
 
 /// A running store gets its diagnosis when it has answered nothing for this long before the workload.
 const STALL_TIME: Duration = Duration::from_secs(2);
-/// The same in the trial of the load, where a slow store needs up to 4 s for a round.
-const TRIAL_STALL_TIME: Duration = Duration::from_secs(6);
-/// The time between two lines of progress. A fast store's trials end before the first line.
+/// The same in the calibration of the load, where a slow store needs up to 4 s for a round.
+const CALIBRATION_STALL_TIME: Duration = Duration::from_secs(6);
+/// The time between two lines of progress. A fast store's cases end before the first line.
 const PROGRESS_PAUSE: Duration = Duration::from_secs(4);
 
 /// The run has not begun, because the store breaks its contract. The text has several lines.
@@ -101,9 +101,9 @@ impl Run {
     }
 
     async fn try_contract(&mut self, target: &Target) -> anyhow::Result<()> {
-        let id = self.next_probe_id();
+        let id = self.next_diagnosis_id();
         let diagnosis = tokio::select! {
-            // A probe may end the store, and with it the launcher ends this client.
+            // A case may end the store, and with it the launcher ends this client.
             biased;
             diagnosis = target.try_contract(Occasion::BeforeRun, id, warn) => diagnosis,
             never = show_progress() => match never {},
@@ -115,8 +115,8 @@ impl Run {
         }
     }
 
-    /// A store without deletes keeps the probes' keys, so each diagnosis needs new ones.
-    fn next_probe_id(&mut self) -> u16 {
+    /// A store without deletes keeps the cases' keys, so each diagnosis needs new ones.
+    fn next_diagnosis_id(&mut self) -> u16 {
         self.diagnoses += 1;
         (self.outcome.run as u16).wrapping_add(self.diagnoses as u16)
     }
@@ -146,14 +146,14 @@ impl Run {
         }
         let began = Instant::now();
         let diagnosis = target
-            .try_contract(occasion, self.next_probe_id(), warn)
+            .try_contract(occasion, self.next_diagnosis_id(), warn)
             .await;
         let is_silent = matches!(
             diagnosis,
             Diagnosis::NoReply(_) | Diagnosis::OnlyFirstConnection(_)
         );
         if is_silent && self.has_answer_after(began) {
-            // The probes have only waited for the workers' batches.
+            // The cases have only waited for the workers' batches.
             return None;
         }
         let text = self.take_diagnosis(diagnosis);
@@ -184,7 +184,7 @@ impl Run {
     pub(super) async fn explain_stall(&mut self) {
         let stall_time = match self.progress.activity() {
             Activity::Survey | Activity::Load => STALL_TIME,
-            Activity::Trial => TRIAL_STALL_TIME,
+            Activity::Calibration => CALIBRATION_STALL_TIME,
             _ => return,
         };
         let quiet_since = self.last_answer.max(self.progress.began());

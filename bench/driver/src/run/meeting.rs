@@ -22,7 +22,7 @@ impl Run {
             .await
     }
 
-    /// Waits for the other clients before the run, because one client's load would hold up another's probes on a slow store.
+    /// Waits for the other clients before the run, because one client's load would hold up another's cases of the contract on a slow store.
     ///
     /// # Errors
     /// When the run ends meanwhile.

@@ -1,13 +1,13 @@
 //! A measured run, controlled by the main thread: connect, load, warm up, measure, read back.
 
 pub(crate) mod build_results;
+pub(crate) mod calibration;
 mod closing;
 mod connecting;
 pub(crate) mod contract;
 pub(crate) mod end_signals;
 mod interruption;
 pub(crate) mod interval_aggregator;
-pub(crate) mod load_trial;
 mod meeting;
 mod members;
 mod memory_estimate;
@@ -157,7 +157,7 @@ struct Run {
     progress: Progress,
     /// The errors of another store that the terminal has shown.
     store_errors: HashSet<String>,
-    /// Whether a stall has led to a trial of the contract, and whether a breach has explained the run's trouble.
+    /// Whether a stall has led to a check of the contract, and whether a breach has explained the run's trouble.
     has_stalled: bool,
     has_diagnosis: bool,
     /// How often this client has tried a store's contract.
@@ -215,8 +215,8 @@ impl Run {
             }
         }
         self.meet(BarrierPoint::LOADED).await?;
-        if self.config.has_load_trial {
-            self.fit_load_to_store().await;
+        if self.config.has_calibration {
+            self.calibrate().await;
             if self.is_ending() {
                 return None;
             }
@@ -270,7 +270,7 @@ impl Run {
         // The launcher measures the time of a run's events from this line.
         say(format_args!("measuring for {secs} s"));
         self.look(true).await;
-        self.outcome.snapshots.start_probes(&self.config);
+        self.outcome.snapshots.start_delay_samples(&self.config);
         self.wait_until(end).await;
         self.look(true).await;
         self.progress.begin(Activity::Draining, Instant::now());
@@ -287,7 +287,7 @@ impl Run {
             counted(operations as usize, "operation")
         ));
         self.look(true).await;
-        self.outcome.snapshots.start_probes(&self.config);
+        self.outcome.snapshots.start_delay_samples(&self.config);
         self.window_done(start + longest).await;
         if !self.is_ending() {
             let length = self

@@ -23,7 +23,7 @@ const DRAINING_SECS_MAX: f64 = 10.0;
 pub(super) enum Activity {
     Survey,
     Load,
-    Trial,
+    Calibration,
     Workload,
     Draining,
     Audit,
@@ -37,7 +37,7 @@ impl Activity {
     fn label(self) -> Option<&'static str> {
         match self {
             Self::Survey => Some("survey"),
-            Self::Trial => Some("trial"),
+            Self::Calibration => Some("calibration"),
             Self::Draining => Some("draining"),
             Self::Audit => Some("audit"),
             Self::Reread => Some("reread"),
@@ -99,7 +99,7 @@ impl Progress {
         ended.saturating_sub(self.ended_before)
     }
 
-    /// Whether the run has not reached its workload, or the trial of its load.
+    /// Whether the run has not reached its workload, or the calibration of its load.
     fn is_loading(&self) -> bool {
         matches!(self.activity, Activity::Survey | Activity::Load)
     }

@@ -1,4 +1,4 @@
-//! The trials of a store's contract: each breach gets its cause, and the flags in the message give a figure.
+//! The cases of a store's contract: each breach gets its cause, and the flags in the message give a figure.
 
 use std::collections::HashSet;
 use std::io::{BufRead, BufReader};
@@ -138,7 +138,7 @@ fn a_silent_store_gets_its_likely_cause_while_the_client_waits() {
 
 #[test]
 #[ignore = "full tier"]
-fn a_stall_in_the_trial_of_the_load_gets_its_cause_before_the_run_fails() {
+fn a_stall_in_the_calibration_of_the_load_gets_its_cause_before_the_run_fails() {
     let flags = "--no-load --workload C --threads 1";
     prints_cure(Flaw::OneCommandPerRead, flags, "--target-options serial");
 }
@@ -160,7 +160,7 @@ fn prints_cure(flaw: Flaw, flags: &str, cure: &str) {
 #[test]
 #[ignore = "full tier"]
 fn a_store_that_answers_the_workers_during_a_diagnosis_is_not_accused_of_silence() {
-    let store = UnfinishedStore::start(&[Flaw::StallsUntilProbeAt("17"), Flaw::PausesOnceAt("-3")]);
+    let store = UnfinishedStore::start(&[Flaw::StallsUntilCaseAt("17"), Flaw::PausesOnceAt("-3")]);
     let (code, text) = measure(&store, QUICK);
     assert_eq!(code, 0, "{text}");
     assert!(!text.contains("likely cause"), "{text}");
@@ -200,12 +200,12 @@ fn a_pause_before_the_run_does_not_hide_a_reversed_pipeline() {
     assert_has(&text, &["will probably fail", "in their order"]);
 }
 
-/// The numbers of a command in a short trial, and of one in the long pipeline.
-const TRIAL_COMMANDS: [u64; 2] = [14, 60];
+/// The numbers of a command in a short case, and of one in the long pipeline.
+const CASE_COMMANDS: [u64; 2] = [14, 60];
 
 #[test]
-fn one_hang_up_during_the_trials_breaks_no_rule() {
-    for command in TRIAL_COMMANDS {
+fn one_hang_up_during_the_cases_breaks_no_rule() {
+    for command in CASE_COMMANDS {
         let store = UnfinishedStore::start(&[Flaw::HangsUpAt(command)]);
         let (code, text) = measure(&store, &format!("{QUICK} {STARTED}"));
         assert_eq!(code, 0, "{text}");
@@ -236,14 +236,14 @@ fn only_a_run_that_overwrites_needs_that_rule() {
 }
 
 #[test]
-fn the_trial_of_the_load_overwrites_in_place_of_inserts_and_so_needs_that_rule() {
+fn the_calibration_of_the_load_overwrites_in_place_of_inserts_and_so_needs_that_rule() {
     let store = UnfinishedStore::start(&[Flaw::OwnReplyToOverwrite]);
     let (_, text) = measure(&store, &format!("{STARTED} --records 200 --workload D"));
     assert_has(&text, &["cannot be measured", "replace the value"]);
 }
 
 #[test]
-fn a_run_without_overwrites_needs_serial_if_the_trial_of_the_order_ends_the_store() {
+fn a_run_without_overwrites_needs_serial_if_the_case_of_the_order_ends_the_store() {
     let flags = format!("{QUICK} {STARTED} --workload C");
     let (_, text) = measure(&UnfinishedStore::start(&[Flaw::DiesAtOverwrite]), &flags);
     let cure = "--target-options serial";
@@ -269,11 +269,11 @@ fn each_diagnosis_has_keys_of_its_own() {
     let store = UnfinishedStore::start(&[]);
     assert_eq!(measure(&store, QUICK).0, 0);
     let log = store.take_log();
-    let is_first_trial = |key: &&String| key.starts_with("batchkv-") && key.ends_with("-1");
+    let is_first_case = |key: &&String| key.starts_with("batchkv-") && key.ends_with("-1");
     let keys: HashSet<_> = log
         .iter()
         .map(|(_, key)| key)
-        .filter(is_first_trial)
+        .filter(is_first_case)
         .collect();
     // One diagnosis precedes the run, and one follows it.
     assert_eq!(keys.len(), 2, "{keys:?}");
@@ -287,7 +287,7 @@ fn a_running_store_gets_its_diagnosis_after_a_failed_run() {
     assert_eq!(
         store.records.lock().unwrap().len(),
         200,
-        "a probe has left its key"
+        "a case has left its key"
     );
     assert_has(
         &text,
@@ -329,7 +329,7 @@ fn text_values_have_their_true_length_and_a_later_run_knows_them() {
 }
 
 #[test]
-fn probes_stay_below_the_prefix_leave_no_key_and_write_nothing_in_a_run_that_only_reads() {
+fn cases_stay_below_the_prefix_leave_no_key_and_write_nothing_in_a_run_that_only_reads() {
     let store = UnfinishedStore::start(&[]);
     let flags = format!("{QUICK} --key-prefix bench: --target-options multi");
     assert_eq!(measure(&store, &flags).0, 0);

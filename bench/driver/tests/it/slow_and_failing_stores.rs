@@ -167,7 +167,7 @@ fn one_pause_of_a_fast_store_does_not_reduce_the_default_load() {
 }
 
 #[test]
-fn the_trial_of_the_load_sends_no_put_in_place_of_a_delete() {
+fn the_calibration_of_the_load_sends_no_put_in_place_of_a_delete() {
     let store = UnfinishedStore::start(&[]);
     let flags = "--no-load --mix read=0.5,delete=0.5 --records 10 --operations 10 --threads 1";
     let (code, text) = measure(&store, flags);
@@ -180,7 +180,7 @@ fn the_trial_of_the_load_sends_no_put_in_place_of_a_delete() {
 }
 
 #[test]
-fn the_trial_of_a_cache_sends_puts_and_fills_only_one_record() {
+fn the_calibration_of_a_cache_sends_puts_and_fills_only_one_record() {
     let store = UnfinishedStore::start(&[]);
     let flags =
         format!("{STARTED} --cache --workload C --operations 10 --warmup-secs 0 --threads 1");

@@ -50,9 +50,9 @@ pub enum ReadError {
 /// When it cannot; the error names the path.
 pub fn prepare(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir).map_err(|error| named(dir, error))?;
-    let probe = dir.join(format!(".batchkv-{}", std::process::id()));
-    let written = fs::write(&probe, "?\n");
-    remove(&probe)?;
+    let test_file = dir.join(format!(".batchkv-{}", std::process::id()));
+    let written = fs::write(&test_file, "?\n");
+    remove(&test_file)?;
     written.map_err(|error| named(dir, error))?;
     for name in ALL {
         remove(&dir.join(name))?;

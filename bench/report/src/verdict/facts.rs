@@ -57,7 +57,7 @@ pub struct Facts {
     pub stalls: Stalls,
     /// `None` if the consistency levels allow stale reads.
     pub stale_reads: Option<StaleReads>,
-    /// The delays of the window's probes, by program: the client, then the servers.
+    /// The sampled delays of the window, by program: the client, then the servers.
     pub delays: Vec<(String, Delays)>,
     /// The clocks of the servers and of client 0.
     pub clocks: Vec<ClockComparison>,
@@ -200,15 +200,15 @@ impl StaleReads {
     pub const COMPARED_MIN: usize = 100;
 }
 
-/// A probe is late if it takes this much longer than the fastest one before it.
+/// A sample is late if it takes this much longer than the fastest one before it.
 pub(super) const LATE_SECS: f64 = 0.02;
 
-/// The delays of the probes of one program.
+/// The sampled delays of one program.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Delays {
     /// The part of the window in which a server's busiest thread ran, if the server reports it.
     pub busy: Option<f64>,
-    pub(super) probes: u64,
+    pub(super) samples: u64,
     pub(super) late: u64,
     pub(super) longest_secs: f64,
     pub(super) sum_secs: f64,
@@ -216,13 +216,13 @@ pub struct Delays {
 }
 
 impl Delays {
-    /// Counts a probe that took `secs`.
+    /// Counts a sample that took `secs`.
     pub fn add(&mut self, secs: f64) {
         let shortest_secs = self
             .shortest_secs
             .map_or(secs, |shortest| shortest.min(secs));
         self.shortest_secs = Some(shortest_secs);
-        self.probes += 1;
+        self.samples += 1;
         self.late += u64::from(secs - shortest_secs > LATE_SECS);
         self.longest_secs = self.longest_secs.max(secs);
         self.sum_secs += secs;

@@ -17,7 +17,7 @@ use crate::single_commands::SingleAnswer;
 use crate::store::{Fault, StoreProtocol};
 
 /// Only a store that the launcher has started gets this key, so it needs no prefix. A simple server may limit keys to 16 bytes.
-const PROBE_KEY: &[u8] = b"batchkv-member";
+const SCRATCH_KEY: &[u8] = b"batchkv-member";
 /// At the start the address names the leader first. That member gets this long, so that no follower forwards the workload.
 const HEAD_START: Duration = Duration::from_secs(1);
 /// A member that has not answered gets the next write after this time, or after a quarter of the elapsed search if that is longer.
@@ -145,7 +145,7 @@ impl StoreAccess {
         let write = async {
             let mut commands = self.single::<P>(&self.endpoint.hosts[index]).await?;
             let put = Operation::Put {
-                key: PROBE_KEY.into(),
+                key: SCRATCH_KEY.into(),
                 value: b"1",
             };
             match commands.execute(put).await {

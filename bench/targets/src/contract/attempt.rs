@@ -1,4 +1,4 @@
-//! Executes a trial. An attempt that has stopped at a silence can go on later.
+//! Executes a case. An attempt that has stopped at a silence can go on later.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -11,26 +11,26 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use super::breach::{Breach, Symptom};
+use super::cases::{Case, CaseCommand, Exchange};
 use super::rules::Rule;
-use super::trials::{Exchange, Trial, TrialCommand};
 use crate::access::StoreAccess;
-use crate::store::{Fault, PROBE_ATTEMPTS, PROBE_PAUSE, Reply, StoreProtocol, StoreStream};
+use crate::store::{ATTEMPT_PAUSE, ATTEMPTS_MAX, Fault, Reply, StoreProtocol, StoreStream};
 
 /// The pause between the two pieces of a command, in which the server reads the first.
 const PIECE_PAUSE: Duration = Duration::from_millis(30);
 /// The pause before the client repeats a get that found no value, or an old one. The store may apply a write after its reply.
 const APPLY_PAUSE: Duration = Duration::from_millis(100);
-/// The time to connect, and to delete a trial's key.
+/// The time to connect, and to delete a case's key.
 const DELETE_TIME: Duration = Duration::from_millis(500);
 
-pub(super) enum TrialResult {
+pub(super) enum CaseResult {
     Passed,
-    /// The store cannot be reached, or its state forbids the trial.
+    /// The store cannot be reached, or its state forbids the case.
     NotTried,
     Breach(Box<Breach>),
 }
 
-impl TrialResult {
+impl CaseResult {
     /// Whether the store has answered each command, correctly or not.
     pub(super) fn has_all_replies(&self) -> bool {
         match self {
@@ -83,12 +83,12 @@ struct Transfer {
 }
 
 impl<P: StoreProtocol> Attempt<P> {
-    pub(super) fn new(protocol: P, trial: Trial, key: String, is_direct: bool) -> Self {
+    pub(super) fn new(protocol: P, case: Case, key: String, is_direct: bool) -> Self {
         Self {
             protocol,
             key,
             is_direct,
-            exchanges: trial.exchanges.into(),
+            exchanges: case.exchanges.into(),
             streams: Vec::new(),
             last_set: None,
             transfer: None,
@@ -117,12 +117,12 @@ impl<P: StoreProtocol> Attempt<P> {
             .is_some_and(|it| it.is_refused_by_state)
     }
 
-    /// Goes on until the trial ends, or no byte has moved for `silence_time`.
+    /// Goes on until the case ends, or no byte has moved for `silence_time`.
     pub(super) async fn advance(
         &mut self,
         access: &StoreAccess,
         silence_time: Duration,
-    ) -> TrialResult {
+    ) -> CaseResult {
         while let Some(exchange) = self.exchanges.front().cloned() {
             let rule = exchange.rule;
             let mut transfer = match self.transfer.take() {
@@ -135,7 +135,7 @@ impl<P: StoreProtocol> Attempt<P> {
                     Ok(Ok(stream)) => self.streams.push(stream),
                     // The run's own connections report a store that is down, or that refuses the login.
                     _ if rule == Rule::MissingKey || !self.is_direct => {
-                        return TrialResult::NotTried;
+                        return CaseResult::NotTried;
                     }
                     Ok(Err(_)) => return self.breach(&exchange, transfer, Symptom::NoConnection),
                     Err(_) => {
@@ -148,7 +148,7 @@ impl<P: StoreProtocol> Attempt<P> {
             }
             if transfer.is_refused_by_state {
                 self.transfer = Some(transfer);
-                return TrialResult::NotTried;
+                return CaseResult::NotTried;
             }
             let Some((_, symptom)) = transfer.wrong.filter(|(_, it)| exchange.counts(*it)) else {
                 self.exchanges.pop_front();
@@ -163,13 +163,13 @@ impl<P: StoreProtocol> Attempt<P> {
             self.first_came.get_or_insert(transfer.came);
             let is_error = symptom == Symptom::Error;
             sleep(if is_error {
-                PROBE_PAUSE * self.repeats
+                ATTEMPT_PAUSE * self.repeats
             } else {
                 APPLY_PAUSE
             })
             .await;
         }
-        TrialResult::Passed
+        CaseResult::Passed
     }
 
     /// Ends the attempt, and removes its record. A store without deletes keeps it.
@@ -205,14 +205,14 @@ impl<P: StoreProtocol> Attempt<P> {
         let mut commands = Vec::new();
         for command in &exchange.commands {
             let operation = match command {
-                TrialCommand::Get(_) => Operation::Get { key },
-                TrialCommand::Set(value) => Operation::Put { key, value },
+                CaseCommand::Get(_) => Operation::Get { key },
+                CaseCommand::Set(value) => Operation::Put { key, value },
             };
             let mut bytes = Vec::new();
             let asked = self.protocol.ask(operation, &mut bytes);
             asked.expect("every protocol has a get and a put");
             self.protocol.end_frame(true, &mut bytes);
-            if matches!(command, TrialCommand::Set(_)) {
+            if matches!(command, CaseCommand::Set(_)) {
                 self.last_set = Some(bytes.clone());
             }
             commands.push(bytes);
@@ -255,7 +255,7 @@ impl<P: StoreProtocol> Attempt<P> {
         }
     }
 
-    fn breach(&mut self, exchange: &Exchange, transfer: Transfer, symptom: Symptom) -> TrialResult {
+    fn breach(&mut self, exchange: &Exchange, transfer: Transfer, symptom: Symptom) -> CaseResult {
         // A long pipeline that stops, or whose replies are malformed, shows nothing about the order.
         let is_cut_short = exchange.rule == Rule::Order && symptom != Symptom::WrongAnswer;
         let rule = if is_cut_short {
@@ -273,8 +273,8 @@ impl<P: StoreProtocol> Attempt<P> {
             .start
             .checked_sub(1)
             .map_or(0, |before| transfer.reply_ends[before]);
-        let due = |command: &TrialCommand| P::contract_reply(&self.key, command.answer());
-        let is_lone_get = matches!(exchange.commands[..], [TrialCommand::Get(_)]);
+        let due = |command: &CaseCommand| P::contract_reply(&self.key, command.answer());
+        let is_lone_get = matches!(exchange.commands[..], [CaseCommand::Get(_)]);
         let breach = Breach {
             rule,
             symptom,
@@ -295,10 +295,10 @@ impl<P: StoreProtocol> Attempt<P> {
         };
         self.transfer = Some(transfer);
         if !breach.is_silence() && !breach.is_of_order() {
-            // A server of one connection at a time would else answer no later trial.
+            // A server of one connection at a time would else answer no later case.
             self.streams.clear();
         }
-        TrialResult::Breach(Box::new(breach))
+        CaseResult::Breach(Box::new(breach))
     }
 }
 
@@ -374,7 +374,7 @@ impl Transfer {
     }
 }
 
-impl TrialCommand {
+impl CaseCommand {
     fn answer(&self) -> Answer<'_> {
         match self {
             Self::Get(Some(value)) => Answer::Value(value),
@@ -388,7 +388,7 @@ impl Exchange {
     /// Whether this symptom of the first wrong reply breaks the rule.
     fn counts(&self, symptom: Symptom) -> bool {
         match self.rule {
-            // Each command has got its reply. The order has a trial of its own.
+            // Each command has got its reply. The order has a case of its own.
             Rule::Pipeline => false,
             // A store may shed the load of a pipeline. After an error, no value is certain.
             Rule::Order => symptom != Symptom::Error,
@@ -399,7 +399,7 @@ impl Exchange {
     /// How often the exchange is repeated before this symptom counts.
     fn repeats_max(&self, symptom: Symptom) -> u32 {
         match (symptom, self.rule) {
-            (Symptom::Error, _) => PROBE_ATTEMPTS - 1,
+            (Symptom::Error, _) => ATTEMPTS_MAX - 1,
             (_, Rule::Order | Rule::Overwrite { .. }) => 0,
             _ => 1,
         }

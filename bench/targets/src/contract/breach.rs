@@ -65,7 +65,7 @@ impl Breach {
             // A run goes on after stale values and errors, and its own checks say more about them.
             Symptom::WrongAnswer | Symptom::Error => false,
             Symptom::Malformed => is_needed,
-            // The trial may have ended the server, or still blocks it.
+            // The case may have ended the server, or still blocks it.
             Symptom::NoConnection | Symptom::Silence(_) | Symptom::HangUp => true,
         }
     }
@@ -111,7 +111,7 @@ impl Breach {
             "cause",
             self.known_cause.clone().unwrap_or_else(usual_cause),
         ));
-        // The trial of the next connection is the first that reads a second key.
+        // The case of the next connection is the first that reads a second key.
         let mixes_keys = self.rule == Rule::NextConnection && self.symptom == Symptom::WrongAnswer;
         let demand = if mixes_keys {
             "keep different keys apart".into()

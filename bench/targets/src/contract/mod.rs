@@ -1,43 +1,43 @@
 //! Tries the rules of docs/your-store.md on a store, and explains each breach.
 //!
 //! - `rules`: each rule, the usual cause of its breach, and the flags that avoid it.
-//! - `trials`: the commands that try the rules. A trial has its own connection and its own key.
-//! - `attempt`: executes a trial, and judges the replies with the relay's own parser.
+//! - `cases`: the commands that try the rules. A case has its own connection and its own key.
+//! - `attempt`: executes a case, and judges the replies with the relay's own parser.
 //! - `breach`: the text for the user.
 //!
-//! A silent trial does not hold up the others, so one diagnosis names all flags that the store needs.
+//! A silent case does not hold up the others, so one diagnosis names all flags that the store needs.
 
 mod attempt;
 mod breach;
+mod cases;
 mod rules;
-mod trials;
 
 use std::mem;
 use std::time::{Duration, Instant};
 
-use self::attempt::{Attempt, TrialResult};
+use self::attempt::{Attempt, CaseResult};
 use self::breach::{Breach, Symptom, report};
+use self::cases::Case;
 use self::rules::Rule;
-use self::trials::Trial;
 use crate::access::StoreAccess;
 use crate::store::StoreProtocol;
 
-/// After this time without a byte, a trial counts as silent. Four silent trials still leave the cause within 10 s.
+/// After this time without a byte, a case counts as silent. Four silent cases still leave the cause within 10 s.
 const SUSPICION_TIME: Duration = Duration::from_millis(1500);
-/// Before a run, a silent trial gets this much more time, because the store may only be slow.
+/// Before a run, a silent case gets this much more time, because the store may only be slow.
 const SILENCE_TIME: Duration = Duration::from_secs(20);
 const HANG_UP_REPEATS_MAX: usize = 2;
 
-/// The reason for a diagnosis, which decides its trials.
+/// The reason for a diagnosis, which decides its cases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Occasion {
-    /// The store is starting: only whether it answers a get, on two connections in turn.
+    /// The store is starting: only whether it answers a get, on one connection and then on another.
     Start {
-        /// After this time without a byte, a trial counts as silent.
+        /// After this time without a byte, a case counts as silent.
         silence_time: Duration,
     },
     /// A running store, before its run: only the gets of a missing key, and on a second connection.
-    /// Without these trials, the client would take a wrong reply for a user's value, or would wait without a message.
+    /// Without these cases, the client would take a wrong reply for a user's value, or would wait without a message.
     Connect,
     /// All rules that the run needs.
     BeforeRun,
@@ -47,14 +47,14 @@ pub enum Occasion {
     AfterRun,
 }
 
-/// The result of the trials. A text has several lines, with the cause and the cure.
+/// The result of the cases. A text has several lines, with the cause and the cure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Diagnosis {
-    /// No trial has found a breach.
+    /// No case has found a breach.
     Passed,
     /// The store has no contract, or refuses commands because of its state.
     NotTried,
-    /// The first trial got no connection.
+    /// The first case got no connection.
     NoConnection,
     /// The only breach is the order in a pipeline. So a run can go on, but its figures are wrong.
     WrongOrder {
@@ -94,9 +94,9 @@ pub(crate) async fn diagnose<P: StoreProtocol>(
         },
         suspects: Vec::new(),
     };
-    let mut trials = trials::of(occasion, access.run(), &access.options);
+    let mut cases = cases::of(occasion, access.run(), &access.options);
     loop {
-        let left = match examination.try_all(trials).await {
+        let left = match examination.try_all(cases).await {
             Ok(left) => left,
             Err(untried) => return untried,
         };
@@ -112,11 +112,11 @@ pub(crate) async fn diagnose<P: StoreProtocol>(
         warn(&format!(
             "{likely}\nThe store may only be slow, so the client waits up to {secs} s more."
         ));
-        if !examination.wait_for_silent_trials().await {
+        if !examination.wait_for_silent_cases().await {
             return examination.diagnosis();
         }
         warn("The store has answered after all.");
-        trials = left;
+        cases = left;
     }
 }
 
@@ -139,25 +139,25 @@ impl<P: StoreProtocol> Examination<'_, P> {
         self.suspects.iter().map(|(_, breach)| breach)
     }
 
-    /// Returns the trials that an earlier breach has made pointless, or the reason why the store allows no trial.
-    async fn try_all(&mut self, trials: Vec<Trial>) -> Result<Vec<Trial>, Diagnosis> {
+    /// Returns the cases that an earlier breach has made pointless, or the reason why the store allows no case.
+    async fn try_all(&mut self, cases: Vec<Case>) -> Result<Vec<Case>, Diagnosis> {
         let mut left = Vec::new();
         let mut is_stuck = false;
-        for trial in trials {
-            if is_stuck || self.breaches().any(|it| it.rule.has_cure_of(trial.rule)) {
-                left.push(trial);
+        for case in cases {
+            if is_stuck || self.breaches().any(|it| it.rule.has_cure_of(case.rule)) {
+                left.push(case);
                 continue;
             }
             let is_first = self.attempts == 0;
-            let (attempt, result) = self.try_one(trial.clone()).await;
+            let (attempt, result) = self.try_one(case.clone()).await;
             let breach = match result {
-                TrialResult::NotTried if is_first && !attempt.has_connected() => {
+                CaseResult::NotTried if is_first && !attempt.has_connected() => {
                     return Err(Diagnosis::NoConnection);
                 }
-                TrialResult::NotTried if is_first => return Err(Diagnosis::NotTried),
-                TrialResult::NotTried | TrialResult::Passed => continue,
-                TrialResult::Breach(breach) if !breach.prevents_run() => continue,
-                TrialResult::Breach(breach) => *breach,
+                CaseResult::NotTried if is_first => return Err(Diagnosis::NotTried),
+                CaseResult::NotTried | CaseResult::Passed => continue,
+                CaseResult::Breach(breach) if !breach.prevents_run() => continue,
+                CaseResult::Breach(breach) => *breach,
             };
             // The run's own failure says that a store has stopped answering.
             if breach.rule == Rule::MissingKey && breach.is_silence() && self.access.has_answered()
@@ -166,8 +166,8 @@ impl<P: StoreProtocol> Examination<'_, P> {
             }
             is_stuck = breach.rule.is_basic();
             if breach.rule == Rule::NextConnection && !self.suspects.is_empty() {
-                // An earlier trial has ended the server, or still blocks it.
-                left.push(trial);
+                // An earlier case has ended the server, or still blocks it.
+                left.push(case);
             } else {
                 self.suspects.push((attempt, breach));
             }
@@ -175,12 +175,12 @@ impl<P: StoreProtocol> Examination<'_, P> {
         Ok(left)
     }
 
-    async fn try_one(&mut self, trial: Trial) -> (Attempt<P>, TrialResult) {
-        let (attempt, result) = self.attempt_despite_hang_ups(&trial).await;
+    async fn try_one(&mut self, case: Case) -> (Attempt<P>, CaseResult) {
+        let (attempt, result) = self.attempt_despite_hang_ups(&case).await;
         let needs_opening = match &result {
-            TrialResult::Passed => false,
-            TrialResult::NotTried => attempt.is_refused_by_state(),
-            TrialResult::Breach(breach) => {
+            CaseResult::Passed => false,
+            CaseResult::NotTried => attempt.is_refused_by_state(),
+            CaseResult::Breach(breach) => {
                 breach.rule.is_basic() && breach.symptom == Symptom::Error
             }
         };
@@ -192,12 +192,12 @@ impl<P: StoreProtocol> Examination<'_, P> {
             Ok(connections) => drop(connections),
             // The run's own connections report that fault, with its cure.
             Err(fault) if fault.is_of_login || self.is_unopened_after_get(&attempt) => {
-                return (attempt, TrialResult::NotTried);
+                return (attempt, CaseResult::NotTried);
             }
             Err(_) => return (attempt, result),
         }
         self.is_direct = false;
-        self.attempt_despite_hang_ups(&trial).await
+        self.attempt_despite_hang_ups(&case).await
     }
 
     /// Whether a failure to open has another cause than the attempt's error, as when sentinels name no primary.
@@ -206,13 +206,13 @@ impl<P: StoreProtocol> Examination<'_, P> {
     }
 
     /// A run survives a store that closes a connection now and then. So a hang-up counts only if no attempt gets its replies.
-    async fn attempt_despite_hang_ups(&mut self, trial: &Trial) -> (Attempt<P>, TrialResult) {
-        let (mut furthest, mut furthest_result) = self.attempt(trial.clone()).await;
+    async fn attempt_despite_hang_ups(&mut self, case: &Case) -> (Attempt<P>, CaseResult) {
+        let (mut furthest, mut furthest_result) = self.attempt(case.clone()).await;
         if !furthest_result.is_hang_up() {
             return (furthest, furthest_result);
         }
         for _ in 0..HANG_UP_REPEATS_MAX {
-            let (attempt, result) = self.attempt(trial.clone()).await;
+            let (attempt, result) = self.attempt(case.clone()).await;
             // A hang-up was chance if a later attempt gets further. If it has ended the server, none does.
             let is_further = attempt.exchanges_left() < furthest.exchanges_left();
             let is_hang_up = result.is_hang_up();
@@ -226,10 +226,10 @@ impl<P: StoreProtocol> Examination<'_, P> {
         (furthest, furthest_result)
     }
 
-    async fn attempt(&mut self, trial: Trial) -> (Attempt<P>, TrialResult) {
+    async fn attempt(&mut self, case: Case) -> (Attempt<P>, CaseResult) {
         self.attempts += 1;
         let key = format!("{}-{}", self.key_start, self.attempts);
-        let mut attempt = Attempt::new(self.protocol.clone(), trial, key, self.is_direct);
+        let mut attempt = Attempt::new(self.protocol.clone(), case, key, self.is_direct);
         let result = attempt.advance(self.access, self.suspicion_time).await;
         let outlasts_run = matches!(self.occasion, Occasion::Trouble | Occasion::AfterRun);
         if outlasts_run && self.access.survives_unknown_commands() {
@@ -239,13 +239,13 @@ impl<P: StoreProtocol> Examination<'_, P> {
     }
 
     /// Returns whether the store was only slow.
-    async fn wait_for_silent_trials(&mut self) -> bool {
+    async fn wait_for_silent_cases(&mut self) -> bool {
         let began = Instant::now();
         let mut was_slow = true;
         for (mut attempt, mut breach) in mem::take(&mut self.suspects) {
             if breach.is_silence() && was_slow {
                 breach = match attempt.advance(self.access, SILENCE_TIME).await {
-                    TrialResult::Breach(later) if later.prevents_run() => *later,
+                    CaseResult::Breach(later) if later.prevents_run() => *later,
                     _ => continue,
                 };
                 was_slow = breach.is_of_order();

@@ -12,7 +12,7 @@ pub(super) enum Rule {
     Set,
     Get,
     Overwrite {
-        /// Whether the run overwrites values. If not, only the trial of the order does.
+        /// Whether the run overwrites values. If not, only the case of the order does.
         is_needed: bool,
     },
     Pipeline,
@@ -41,7 +41,7 @@ pub(super) enum Cure {
 }
 
 impl Rule {
-    /// Whether every other trial needs this rule.
+    /// Whether every other case needs this rule.
     pub(super) fn is_basic(self) -> bool {
         self.cure().is_none()
     }

@@ -50,10 +50,10 @@ pub enum Flaw {
     HangsUpAfterError,
     /// Closes the connection that brings the command with this number, without a reply.
     HangsUpAt(u64),
-    /// Pauses a connection for 3 s at the first get of this key. With a leading `-` it is the end of a trial's key.
+    /// Pauses a connection for 3 s at the first get of this key. With a leading `-` it is the end of a case's key.
     PausesOnceAt(&'static str),
-    /// Holds back the reply to the first get of this key, until a probe arrives on another connection.
-    StallsUntilProbeAt(&'static str),
+    /// Holds back the reply to the first get of this key, until a case arrives on another connection.
+    StallsUntilCaseAt(&'static str),
     /// Closes a connection that has been idle for 50 ms.
     ClosesIdle,
     /// Needs so many milliseconds for each get and set, one after the other.
@@ -167,17 +167,17 @@ impl UnfinishedStore {
         for flaw in &self.flaws {
             match *flaw {
                 Flaw::PausesOnceAt(name) if is_due(name) => thread::sleep(Duration::from_secs(3)),
-                Flaw::StallsUntilProbeAt(name) if is_due(name) => self.await_probe(),
+                Flaw::StallsUntilCaseAt(name) if is_due(name) => self.await_case(),
                 _ => {}
             }
         }
     }
 
-    /// Waits for the first trial of a diagnosis.
-    fn await_probe(&self) {
+    /// Waits for the first case of a diagnosis.
+    fn await_case(&self) {
         let earlier = self.log.lock().unwrap().len();
-        let is_probe = |(_, key): &(String, String)| key.ends_with("-1");
-        while !self.log.lock().unwrap()[earlier..].iter().any(is_probe) {
+        let is_case = |(_, key): &(String, String)| key.ends_with("-1");
+        while !self.log.lock().unwrap()[earlier..].iter().any(is_case) {
             thread::sleep(Duration::from_millis(10));
         }
     }

@@ -122,12 +122,12 @@ impl StoreProtocol for Memcached {
         vec![NO_OPERATION, META_GET, STATS, STATS_SETTINGS]
     }
 
-    async fn begin_probes(
+    async fn begin_detection(
         &self,
         endpoint: &Endpoint,
         store: &mut StoreStream,
     ) -> Result<(), Fault> {
-        let key = store.probe_key();
+        let key = store.scratch_key();
         let get = Operation::Get {
             key: key.as_bytes().into(),
         };
@@ -140,15 +140,19 @@ impl StoreProtocol for Memcached {
         }
     }
 
-    async fn probe(&self, command: &'static str, store: &mut StoreStream) -> Result<bool, Fault> {
-        let key = store.probe_key();
+    async fn takes_command(
+        &self,
+        command: &'static str,
+        store: &mut StoreStream,
+    ) -> Result<bool, Fault> {
+        let key = store.scratch_key();
         let line = if command == META_GET {
             format!("{command} {key} v\r\n")
         } else {
             format!("{command}\r\n")
         };
         let get = format!("get {key}\r\n");
-        let unsent = store.begin_probe(line.as_bytes(), get.as_bytes()).await?;
+        let unsent = store.send_with_get(line.as_bytes(), get.as_bytes()).await?;
         let is_taken = match command {
             NO_OPERATION => store.ask(b"", text_line).await? == "MN",
             META_GET => store.ask(b"", text_line).await? == "EN",
@@ -160,7 +164,7 @@ impl StoreProtocol for Memcached {
     async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
         self.has_tls = endpoint.has_tls;
         let (command, expected) = if store.lacks(NO_OPERATION) {
-            (format!("get {}", store.probe_key()), "END")
+            (format!("get {}", store.scratch_key()), "END")
         } else {
             (NO_OPERATION.to_owned(), "MN")
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tokio::time::sleep;
 
 use crate::endpoint::Endpoint;
-use crate::store::{Fault, PROBE_ATTEMPTS, PROBE_PAUSE, Parsed, StoreStream, answers_text};
+use crate::store::{ATTEMPT_PAUSE, ATTEMPTS_MAX, Fault, Parsed, StoreStream, answers_text};
 use crate::text::{line, number};
 
 pub(super) const NAME: &str = "memcached";
@@ -78,11 +78,11 @@ pub(super) async fn ask_logged_in(
 ) -> Result<String, Fault> {
     let command = format!("{command}\r\n");
     let mut reply = store.ask(command.as_bytes(), text_line).await?;
-    for attempt in 1..PROBE_ATTEMPTS {
+    for attempt in 1..ATTEMPTS_MAX {
         if !reply.starts_with("SERVER_ERROR") {
             break;
         }
-        sleep(PROBE_PAUSE * attempt).await;
+        sleep(ATTEMPT_PAUSE * attempt).await;
         reply = store.ask(command.as_bytes(), text_line).await?;
     }
     // A login is a `set`, so a store that needs none would keep the password as a record.

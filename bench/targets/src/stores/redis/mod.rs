@@ -208,17 +208,21 @@ impl StoreProtocol for Redis {
         commands
     }
 
-    async fn begin_probes(
+    async fn begin_detection(
         &self,
         endpoint: &Endpoint,
         store: &mut StoreStream,
     ) -> Result<(), Fault> {
         let login = log_in(endpoint, store).await?;
-        optional::probe_get(store, login).await
+        optional::check_get(store, login).await
     }
 
-    async fn probe(&self, command: &'static str, store: &mut StoreStream) -> Result<bool, Fault> {
-        optional::probe(store, command).await
+    async fn takes_command(
+        &self,
+        command: &'static str,
+        store: &mut StoreStream,
+    ) -> Result<bool, Fault> {
+        optional::takes_command(store, command).await
     }
 
     async fn open(&mut self, endpoint: &Endpoint, store: &mut StoreStream) -> Result<(), Fault> {
@@ -239,7 +243,7 @@ impl StoreProtocol for Redis {
         } else {
             login.accepted("the login")?;
             // It changes nothing, and is refused as long as writes are: by a replica, or by a primary that needs replicas.
-            let key = store.probe_key();
+            let key = store.scratch_key();
             let write = ask(store, &["SETRANGE", &key, "0", ""]).await?;
             write.accepted("a write")?;
         }

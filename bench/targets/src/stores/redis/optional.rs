@@ -5,7 +5,7 @@ use tokio::time::sleep;
 
 use super::errors::{is_of_state, refusal};
 use super::value::{Value, ask, encoded};
-use crate::store::{Fault, PROBE_ATTEMPTS, PROBE_PAUSE, StoreStream};
+use crate::store::{ATTEMPT_PAUSE, ATTEMPTS_MAX, Fault, StoreStream};
 
 pub(super) const PING: &str = "PING";
 pub(super) const INFO_SENTINEL: &str = "INFO sentinel";
@@ -40,14 +40,14 @@ pub(super) async fn ask_optional(
 }
 
 /// Makes sure that the server speaks the protocol and lets this client in. `login` is its reply to `AUTH`.
-pub(super) async fn probe_get(store: &mut StoreStream, login: Value) -> Result<(), Fault> {
-    let get = encoded(&["GET", &store.probe_key()]);
+pub(super) async fn check_get(store: &mut StoreStream, login: Value) -> Result<(), Fault> {
+    let get = encoded(&["GET", &store.scratch_key()]);
     let mut reply = store.ask(&get, Value::parse).await?;
-    for attempt in 1..PROBE_ATTEMPTS {
+    for attempt in 1..ATTEMPTS_MAX {
         if !matches!(&reply, Value::Error(error) if refusal(error.as_bytes()).is_none()) {
             break;
         }
-        sleep(PROBE_PAUSE * attempt).await;
+        sleep(ATTEMPT_PAUSE * attempt).await;
         // A store may hang up after an error. The error then says more.
         match store.ask(&get, Value::parse).await {
             Ok(again) => reply = again,
@@ -64,8 +64,8 @@ pub(super) async fn probe_get(store: &mut StoreStream, login: Value) -> Result<(
 }
 
 /// Whether the store takes an optional command. After `false` the connection is unusable.
-pub(super) async fn probe(store: &mut StoreStream, command: &str) -> Result<bool, Fault> {
-    let absent_key = store.probe_key();
+pub(super) async fn takes_command(store: &mut StoreStream, command: &str) -> Result<bool, Fault> {
+    let absent_key = store.scratch_key();
     let written_key = format!("{absent_key}-mset");
     let arguments: &[&str] = match command {
         CONFIG_GET => &["io-threads"],
@@ -85,7 +85,7 @@ pub(super) async fn probe(store: &mut StoreStream, command: &str) -> Result<bool
             Ok(QUESTIONS.contains(&command) || is_sentinel || is_of_state(&error))
         }
         _ if command == MSET => {
-            // A store without `DEL` keeps the key. No other probe follows on this connection.
+            // A store without `DEL` keeps the key. No other command is tried on this connection.
             let _ = ask(store, &["DEL", &written_key]).await;
             Ok(true)
         }
@@ -100,9 +100,9 @@ async fn ask_before_get(
 ) -> Result<Option<[Value; 2]>, Fault> {
     // The last reply on this connection was that to a get.
     let refuses_gets = store.last_error.is_some();
-    let get = encoded(&["GET", &store.probe_key()]);
-    for attempt in 1..=PROBE_ATTEMPTS {
-        let unsent = store.begin_probe(&encoded(words), &get).await?;
+    let get = encoded(&["GET", &store.scratch_key()]);
+    for attempt in 1..=ATTEMPTS_MAX {
+        let unsent = store.send_with_get(&encoded(words), &get).await?;
         let reply = store.ask(b"", Value::parse).await?;
         if reply == Value::Nothing {
             break;
@@ -115,7 +115,7 @@ async fn ask_before_get(
             break;
         }
         // The get may have failed by chance. If the error was a second reply instead, the next attempt reads the get's nil first.
-        sleep(PROBE_PAUSE * attempt).await;
+        sleep(ATTEMPT_PAUSE * attempt).await;
     }
     Ok(None)
 }

@@ -12,7 +12,7 @@ pub(super) async fn check_commands(
     store: &mut StoreStream,
     run: &RunSettings,
 ) -> Result<(), Fault> {
-    let key = run.probe_key();
+    let key = run.scratch_key();
     if run.has_deletes {
         check_command(store, &["DEL", &key], "delete").await?;
     }

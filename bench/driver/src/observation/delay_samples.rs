@@ -1,4 +1,4 @@
-//! Probes the client and each server at random moments of the window, to find programs that stop again and again.
+//! Samples the delays of the client and of each server at random moments of the window, to find programs that stop again and again.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -10,29 +10,29 @@ use tokio::time::sleep;
 
 use super::status::StatusLine;
 
-/// A window has about this many probes of each program. They are few, because a store's status costs more than an operation.
-const PROBES: f64 = 60.0;
-/// The bounds of the mean time between two probes.
+/// A window has about this many samples of each program. They are few, because a store's status costs more than an operation.
+const SAMPLES: f64 = 60.0;
+/// The bounds of the mean time between two samples.
 const INTERVAL_SECS_MIN: f64 = 0.05;
 const INTERVAL_SECS_MAX: f64 = 0.5;
-/// The probes of a slow store take at most this part of its time, judged by the fastest one.
+/// The samples of a slow store take at most this part of its time, judged by the fastest one.
 const BUSY_SHARE_MAX: f64 = 0.01;
 
-/// The probes of the client, then those of each server.
+/// The samples of the client, then those of each server.
 #[derive(Debug, Default)]
-pub(super) struct Probes {
+pub(super) struct DelaySampler {
     tasks: JoinSet<()>,
     delays: Vec<(String, Arc<Mutex<Delays>>)>,
 }
 
-impl Probes {
-    /// Starts to probe the server at `line`, or without one the client itself, in a window of `secs`.
+impl DelaySampler {
+    /// Starts to sample the server at `line`, or without one the client itself, in a window of `secs`.
     pub(super) fn start(&mut self, name: &str, line: Option<Arc<StatusLine>>, secs: u64) {
-        let mean_secs = (secs as f64 / PROBES).clamp(INTERVAL_SECS_MIN, INTERVAL_SECS_MAX);
+        let mean_secs = (secs as f64 / SAMPLES).clamp(INTERVAL_SECS_MIN, INTERVAL_SECS_MAX);
         let random = Random::new(&[self.delays.len() as u64]);
         let delays = Arc::default();
         self.tasks
-            .spawn(probe(line, mean_secs, random, Arc::clone(&delays)));
+            .spawn(sample(line, mean_secs, random, Arc::clone(&delays)));
         self.delays.push((name.into(), delays));
     }
 
@@ -41,15 +41,15 @@ impl Probes {
     }
 
     pub(super) fn delays(&self) -> Vec<(String, Delays)> {
-        let probed = self.delays.iter();
-        probed
+        let sampled = self.delays.iter();
+        sampled
             .filter_map(|(name, delays)| Some((name.clone(), *delays.lock().ok()?)))
             .collect()
     }
 }
 
 /// The client's delay is the lateness of its timer, and a server's is the round trip of a status request.
-async fn probe(
+async fn sample(
     line: Option<Arc<StatusLine>>,
     mean_secs: f64,
     mut random: Random,

@@ -13,8 +13,8 @@ const LONG_PIPELINE_VALUE_BYTES_MAX: usize = 128;
 
 /// Exchanges on one key, which has no value at first.
 #[derive(Debug, Clone)]
-pub(super) struct Trial {
-    /// The rule that the trial is for. Its first exchanges may try more basic ones.
+pub(super) struct Case {
+    /// The rule that the case is for. Its first exchanges may try more basic ones.
     pub(super) rule: Rule,
     pub(super) exchanges: Vec<Exchange>,
 }
@@ -23,20 +23,20 @@ pub(super) struct Trial {
 #[derive(Debug, Clone)]
 pub(super) struct Exchange {
     pub(super) rule: Rule,
-    pub(super) commands: Vec<TrialCommand>,
+    pub(super) commands: Vec<CaseCommand>,
     /// The number of bytes at the end that follow after a pause.
     pub(super) late_bytes: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum TrialCommand {
+pub(super) enum CaseCommand {
     /// With the value that is due.
     Get(Option<Vec<u8>>),
     Set(Vec<u8>),
 }
 
 impl Rule {
-    fn exchange(self, commands: impl Into<Vec<TrialCommand>>) -> Exchange {
+    fn exchange(self, commands: impl Into<Vec<CaseCommand>>) -> Exchange {
         Exchange {
             rule: self,
             commands: commands.into(),
@@ -49,32 +49,32 @@ impl Rule {
         [self.exchange([set(value)]), self.exchange([get(value)])]
     }
 
-    /// A trial that first makes sure that the store still answers.
-    fn trial(self, exchanges: impl IntoIterator<Item = Exchange>) -> Trial {
+    /// A case that first makes sure that the store still answers.
+    fn case(self, exchanges: impl IntoIterator<Item = Exchange>) -> Case {
         let control = Self::NextConnection.exchange([MISS]);
-        Trial {
+        Case {
             rule: self,
             exchanges: [control].into_iter().chain(exchanges).collect(),
         }
     }
 }
 
-const MISS: TrialCommand = TrialCommand::Get(None);
+const MISS: CaseCommand = CaseCommand::Get(None);
 
-fn set(value: &[u8]) -> TrialCommand {
-    TrialCommand::Set(value.to_vec())
+fn set(value: &[u8]) -> CaseCommand {
+    CaseCommand::Set(value.to_vec())
 }
 
-fn get(value: &[u8]) -> TrialCommand {
-    TrialCommand::Get(Some(value.to_vec()))
+fn get(value: &[u8]) -> CaseCommand {
+    CaseCommand::Get(Some(value.to_vec()))
 }
 
-/// The trials in their order. That of a second connection is the last: while it waits, a server may answer no other.
-pub(super) fn of(occasion: Occasion, run: &RunSettings, options: &Options) -> Vec<Trial> {
+/// The cases in their order. That of a second connection is the last: while it waits, a server may answer no other.
+pub(super) fn of(occasion: Occasion, run: &RunSettings, options: &Options) -> Vec<Case> {
     let writes = !run.only_reads;
     let has_order = writes && !options.is_serial;
     if matches!(occasion, Occasion::Start { .. }) {
-        return vec![missing_key(Vec::new()), Rule::NextConnection.trial([])];
+        return vec![missing_key(Vec::new()), Rule::NextConnection.case([])];
     }
     let has_second_connection = !run.has_one_connection || run.has_other_clients;
     if occasion == Occasion::Connect {
@@ -94,53 +94,53 @@ pub(super) fn of(occasion: Occasion, run: &RunSettings, options: &Options) -> Ve
             Rule::Get.exchange([get(b"hello")]),
         ]);
     }
-    let mut trials = vec![missing_key(basics)];
+    let mut cases = vec![missing_key(basics)];
     if writes {
-        trials.extend(long_values(run.value_bytes_max));
+        cases.extend(long_values(run.value_bytes_max));
     }
     if writes && !options.has_text_values {
-        trials.extend(binary_values(run.value_bytes_max));
+        cases.extend(binary_values(run.value_bytes_max));
     }
     if !options.is_serial {
-        trials.extend([pipeline(writes), pieces(writes), remainder()]);
+        cases.extend([pipeline(writes), pieces(writes), remainder()]);
     }
     if has_order {
-        trials.push(order(run));
+        cases.push(order(run));
     } else if run.overwrites {
-        trials.push(Rule::Overwrite { is_needed: true }.trial(overwrite(run)));
+        cases.push(Rule::Overwrite { is_needed: true }.case(overwrite(run)));
     }
     if has_second_connection {
-        trials.push(second_connection(writes));
+        cases.push(second_connection(writes));
     }
-    trials
+    cases
 }
 
-fn missing_key(then: Vec<Exchange>) -> Trial {
+fn missing_key(then: Vec<Exchange>) -> Case {
     let first = Rule::MissingKey.exchange([MISS]);
-    Trial {
+    Case {
         rule: Rule::MissingKey,
         exchanges: [first].into_iter().chain(then).collect(),
     }
 }
 
-fn long_values(bytes_max: usize) -> Vec<Trial> {
+fn long_values(bytes_max: usize) -> Vec<Case> {
     let shorter = TRIED_VALUE_BYTES
         .into_iter()
         .filter(|bytes| *bytes < bytes_max);
     let mut passed_bytes = None;
-    let trial = |bytes| {
+    let case = |bytes| {
         let rule = Rule::LongValue {
             bytes,
             passed_bytes,
         };
         passed_bytes = Some(bytes);
-        rule.trial(rule.set_then_get(&letters(0, bytes)))
+        rule.case(rule.set_then_get(&letters(0, bytes)))
     };
-    shorter.chain([bytes_max]).map(trial).collect()
+    shorter.chain([bytes_max]).map(case).collect()
 }
 
 /// The short values come first, because each has one cause.
-fn binary_values(bytes_max: usize) -> Vec<Trial> {
+fn binary_values(bytes_max: usize) -> Vec<Case> {
     let all_bytes: Vec<u8> = (0..=u8::MAX).collect();
     let short: [(Rule, &[u8]); 4] = [
         (Rule::LineEnd, b"a\r\nb"),
@@ -154,21 +154,21 @@ fn binary_values(bytes_max: usize) -> Vec<Trial> {
         .into_iter()
         .chain(parts.map(|part| (Rule::AnyByte, part)));
     values
-        .map(|(rule, value)| rule.trial(rule.set_then_get(value)))
+        .map(|(rule, value)| rule.case(rule.set_then_get(value)))
         .collect()
 }
 
-fn pipeline(writes: bool) -> Trial {
+fn pipeline(writes: bool) -> Case {
     let commands = if writes {
         [set(b"a"), get(b"a")]
     } else {
         [MISS, MISS]
     };
-    Rule::Pipeline.trial([Rule::Pipeline.exchange(commands)])
+    Rule::Pipeline.case([Rule::Pipeline.exchange(commands)])
 }
 
 /// Cuts a set inside its value, and a get inside its key and inside its last line end.
-fn pieces(writes: bool) -> Trial {
+fn pieces(writes: bool) -> Case {
     let cut = |command, late_bytes| Exchange {
         late_bytes,
         ..Rule::Pieces.exchange([command])
@@ -176,12 +176,12 @@ fn pieces(writes: bool) -> Trial {
     let read = if writes { get(b"abcdef") } else { MISS };
     let write = writes.then(|| cut(set(b"abcdef"), "def\r\n".len()));
     let reads = [cut(read.clone(), 8), cut(read, 1)];
-    Rule::Pieces.trial(write.into_iter().chain(reads))
+    Rule::Pieces.case(write.into_iter().chain(reads))
 }
 
 /// Sends a whole get together with the start of another.
-fn remainder() -> Trial {
-    Rule::Remainder.trial([Exchange {
+fn remainder() -> Case {
+    Rule::Remainder.case([Exchange {
         late_bytes: 8,
         ..Rule::Remainder.exchange([MISS, MISS])
     }])
@@ -200,21 +200,21 @@ fn overwrite(run: &RunSettings) -> Vec<Exchange> {
 }
 
 /// The order shows only in a store that can overwrite a value, so that is tried first.
-fn order(run: &RunSettings) -> Trial {
+fn order(run: &RunSettings) -> Case {
     let mut exchanges = overwrite(run);
     exchanges.push(Rule::Order.exchange([set(b"a"), set(b"b"), get(b"b")]));
     let bytes = run.value_bytes_max.clamp(1, LONG_PIPELINE_VALUE_BYTES_MAX);
     let values = (0..LONG_PIPELINE_PAIRS).map(|pair| letters(pair, bytes));
     let pairs = values.flat_map(|value| [set(&value), get(&value)]);
     exchanges.push(Rule::Order.exchange(pairs.collect::<Vec<_>>()));
-    Rule::Order.trial(exchanges)
+    Rule::Order.case(exchanges)
 }
 
 /// The exchange of the rule [`Rule::SecondConnection`] opens another connection.
-fn second_connection(writes: bool) -> Trial {
+fn second_connection(writes: bool) -> Case {
     let write = writes.then(|| Rule::Set.exchange([set(b"hello")]));
     let read = if writes { get(b"hello") } else { MISS };
-    Rule::SecondConnection.trial(
+    Rule::SecondConnection.case(
         write
             .into_iter()
             .chain([Rule::SecondConnection.exchange([read])]),
@@ -232,14 +232,14 @@ mod tests {
 
     fn written(occasion: Occasion, run: &RunSettings, options: &[&str]) -> Vec<Vec<u8>> {
         let words: Vec<String> = options.iter().map(ToString::to_string).collect();
-        let trials = of(occasion, run, &Options::new(&words));
-        let commands = trials
+        let cases = of(occasion, run, &Options::new(&words));
+        let commands = cases
             .into_iter()
             .flat_map(|it| it.exchanges)
             .flat_map(|it| it.commands);
         let value = |command| match command {
-            TrialCommand::Set(value) => Some(value),
-            TrialCommand::Get(_) => None,
+            CaseCommand::Set(value) => Some(value),
+            CaseCommand::Get(_) => None,
         };
         commands.filter_map(value).collect()
     }

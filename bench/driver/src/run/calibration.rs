@@ -45,7 +45,7 @@ fn decide(tried: usize, took: Duration, least: usize, usual: usize) -> Decision 
 
 impl Run {
     /// Reduces the batches if the store is slow.
-    pub(super) async fn fit_load_to_store(&mut self) {
+    pub(super) async fn calibrate(&mut self) {
         let least = batch_size_min(&self.config.spec);
         let usual = self.config.batch_size;
         let mut tried = least;
@@ -72,18 +72,18 @@ impl Run {
 
     /// The time of a round. One that is far slower than `expected` is repeated. `None` when the run ends early.
     async fn confirmed_round(&mut self, batch_size: usize, expected: Duration) -> Option<Duration> {
-        let took = self.trial_round(batch_size).await?;
+        let took = self.calibration_round(batch_size).await?;
         if took > DRAIN_TIME_MAX && took > 2 * expected {
-            return Some(took.min(self.trial_round(batch_size).await?));
+            return Some(took.min(self.calibration_round(batch_size).await?));
         }
         Some(took)
     }
 
     /// The time that the slowest client needs for batches of this size.
-    async fn trial_round(&mut self, batch_size: usize) -> Option<Duration> {
+    async fn calibration_round(&mut self, batch_size: usize) -> Option<Duration> {
         let began = Instant::now();
-        self.progress.begin(Activity::Trial, began);
-        self.command(Command::TryLoad(batch_size));
+        self.progress.begin(Activity::Calibration, began);
+        self.command(Command::Calibrate(batch_size));
         self.all_done(None).await;
         let micros = began.elapsed().as_micros() as u64;
         self.greatest_of_clients(micros)
