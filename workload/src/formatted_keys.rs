@@ -7,8 +7,8 @@ use crate::hash;
 use crate::key_prefix::KEY_PREFIX_BYTES_MAX;
 use crate::keys::{KEY_BYTES_MAX, KeyFormat, KeyStyle, write_key};
 
-/// The room for the longest key.
-const ROOM_BYTES: usize = KEY_PREFIX_BYTES_MAX + KEY_BYTES_MAX;
+/// The length of the longest key, with its prefix.
+const WHOLE_KEY_BYTES_MAX: usize = KEY_PREFIX_BYTES_MAX + KEY_BYTES_MAX;
 
 /// A reusable buffer for up to [`KEYS_MAX`](Self::KEYS_MAX) keys of one [`KeyFormat`].
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub struct FormattedKeys {
 pub struct FormattedKey {
     key_bytes: u8,
     /// A key of less than eight bytes is padded with zeros.
-    bytes: [u8; ROOM_BYTES],
+    bytes: [u8; WHOLE_KEY_BYTES_MAX],
 }
 
 impl FormattedKeys {
@@ -36,7 +36,7 @@ impl FormattedKeys {
         let prefix = format.prefix().unwrap_or_default().as_bytes();
         let mut key = FormattedKey {
             key_bytes: 0,
-            bytes: [0; ROOM_BYTES],
+            bytes: [0; WHOLE_KEY_BYTES_MAX],
         };
         key.bytes[..prefix.len()].copy_from_slice(prefix);
         Self {
@@ -56,9 +56,9 @@ impl FormattedKeys {
         } = *self;
         let mut count = 0;
         for (key, record) in self.keys.iter_mut().zip(records) {
-            let room = key.bytes[prefix_bytes..].first_chunk_mut();
-            let room = room.expect("a prefix leaves room for the longest key");
-            key.key_bytes = (prefix_bytes + write_key(style, record, room)) as u8;
+            let rest = key.bytes[prefix_bytes..].first_chunk_mut();
+            let rest = rest.expect("the longest key fits after a prefix");
+            key.key_bytes = (prefix_bytes + write_key(style, record, rest)) as u8;
             count += 1;
         }
         &self.keys[..count]

@@ -113,14 +113,14 @@ fn counter_word(record: u64) -> Option<NonZeroU64> {
 
 /// Writes the key of `record`, without a prefix, and returns its length. A key of less than eight bytes is padded with zeros.
 #[inline(always)]
-pub(crate) fn write_key(style: KeyStyle, record: u64, room: &mut [u8; KEY_BYTES_MAX]) -> usize {
+pub(crate) fn write_key(style: KeyStyle, record: u64, buffer: &mut [u8; KEY_BYTES_MAX]) -> usize {
     if let Some(word) = counter_word(record) {
-        return write_word(word.get(), room);
+        return write_word(word.get(), buffer);
     }
     match style {
-        KeyStyle::Decimal => write_number(record, room),
+        KeyStyle::Decimal => write_number(record, buffer),
         KeyStyle::User => {
-            let (user, number) = room.split_at_mut(4);
+            let (user, number) = buffer.split_at_mut(4);
             user.copy_from_slice(b"user");
             user.len() + write_number(hash::ycsb(record), number)
         }
@@ -129,31 +129,31 @@ pub(crate) fn write_key(style: KeyStyle, record: u64, room: &mut [u8; KEY_BYTES_
 
 /// Writes a number in decimal into at least 20 bytes, and returns its length.
 #[inline(always)]
-fn write_number(number: u64, room: &mut [u8]) -> usize {
+fn write_number(number: u64, buffer: &mut [u8]) -> usize {
     if number < EIGHT_DIGITS {
-        return write_word(decimal(number), room);
+        return write_word(decimal(number), buffer);
     }
     let upper = number / EIGHT_DIGITS;
     let at = if upper < EIGHT_DIGITS {
-        write_word(decimal(upper), room)
+        write_word(decimal(upper), buffer)
     } else {
-        let at = write_word(decimal(upper / EIGHT_DIGITS), room);
-        write_eight_digits(upper % EIGHT_DIGITS, room, at)
+        let at = write_word(decimal(upper / EIGHT_DIGITS), buffer);
+        write_eight_digits(upper % EIGHT_DIGITS, buffer, at)
     };
-    write_eight_digits(number % EIGHT_DIGITS, room, at)
+    write_eight_digits(number % EIGHT_DIGITS, buffer, at)
 }
 
 /// Writes a number with its leading zeros at `at`, and returns the offset after it.
 #[inline(always)]
-fn write_eight_digits(number: u64, room: &mut [u8], at: usize) -> usize {
-    room[at..at + 8].copy_from_slice(&(digits(number) + ASCII_ZEROS).to_le_bytes());
+fn write_eight_digits(number: u64, buffer: &mut [u8], at: usize) -> usize {
+    buffer[at..at + 8].copy_from_slice(&(digits(number) + ASCII_ZEROS).to_le_bytes());
     at + 8
 }
 
 /// Writes a word, and returns its length without the zeros at its end.
 #[inline(always)]
-fn write_word(word: u64, room: &mut [u8]) -> usize {
-    room[..8].copy_from_slice(&word.to_le_bytes());
+fn write_word(word: u64, buffer: &mut [u8]) -> usize {
+    buffer[..8].copy_from_slice(&word.to_le_bytes());
     8 - word.leading_zeros() as usize / 8
 }
 

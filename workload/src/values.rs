@@ -12,7 +12,7 @@
 //!
 //! The checksum covers the key, the value's length, the header before it and the payload. It is not cryptographic: it detects
 //! accidents, except one in 2^48. Let `fold(a, b)` be the xor of the halves of the 128-bit product. Two lanes start from the
-//! key's hash and the header. In turn they take 16 bytes each (`lane = fold(lane ^ word 0, constant ^ word 1)`), so that two
+//! key's hash and the header. They alternately take 16 bytes each (`lane = fold(lane ^ word 0, constant ^ word 1)`), so that two
 //! multiplications run at a time. In the end they are folded into one.
 //!
 //! The payload consists of 16-byte blocks i = 1, 2, ... Each has both halves of the product s (s xor constant) with s = seed +

@@ -175,7 +175,7 @@ fn measure(
     if std::env::args_os().len() <= 1 {
         config.overwrite = Overwrite::Never;
     }
-    let (output, alone) = (config.output.clone(), config.member.clients == 1);
+    let (output, alone) = (config.output.clone(), config.position.clients == 1);
     if let Some(dir) = &output {
         prepare(dir).map_err(|error| ConfigError::output(dir, &error))?;
     }

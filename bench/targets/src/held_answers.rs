@@ -1,4 +1,4 @@
-//! Answers that wait for their turn, with copies of their values.
+//! Answers that wait for earlier ones, with copies of their values.
 
 use std::ops::Range;
 

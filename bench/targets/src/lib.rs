@@ -11,7 +11,8 @@
 //! - `regrouping`: sorts operations for multi-key commands. `held_answers` keeps the answers until they are due.
 //! - `address`: `redis://127.0.0.1:6379`. `access` connects to its `endpoint`, again after a failover, and finds
 //!   out which optional commands the store takes. It also chooses among the members of a replicated store.
-//! - `fault_plan`: the times at which a silent member is left. `single_commands` serves the checks of members and features, and the readers of members.
+//! - `fault_plan`: the times at which a silent member is left.
+//!   `single_commands` serves the checks of a store, and the readers of members.
 //! - `contract`: tries the rules that a store must keep, and explains a breach. `options` lift some of these rules.
 //!   `features` finds the optional parts that a store lacks.
 //! - `store`: what the file of a store provides. `stores` has these files, and their list.

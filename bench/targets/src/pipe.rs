@@ -78,7 +78,7 @@ impl AsyncRead for Pipe {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let pipe = self.get_mut();
         let has_answers = !pipe.buffers.lock().answers.is_empty();
@@ -100,8 +100,8 @@ impl AsyncRead for Pipe {
         if answers.is_empty() && !has_ended {
             return Poll::Pending;
         }
-        let count = answers.len().min(room.remaining());
-        room.put_slice(&answers[..count]);
+        let count = answers.len().min(buffer.remaining());
+        buffer.put_slice(&answers[..count]);
         buffers.answers.sent(count);
         Poll::Ready(Ok(()))
     }

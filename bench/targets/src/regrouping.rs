@@ -18,25 +18,25 @@ use crate::store::{Fault, Received, Reply, StoreProtocol};
 use crate::text::put_key;
 use crate::update::untranslatable;
 
-/// Most operations that are sorted together: a window.
-const WINDOW_OPERATIONS_MAX: usize = 1024;
-/// A window's answers are held until all have come. It ends when they may have this size, judged by the longest value so far.
-const WINDOW_BYTES: usize = 4 << 20;
+/// Most operations that are sorted together: a chunk.
+const CHUNK_OPERATIONS_MAX: usize = 1024;
+/// A chunk's answers are held until all have come. It ends when they may have this size, judged by the longest value so far.
+const CHUNK_BYTES: usize = 4 << 20;
 /// Keys are told apart by this many bits of a hash. A collision only keeps more of the order.
 const HASH_BITS: u32 = 12;
 
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Regrouping {
-    /// The window that is being built, and its keys and values.
+    /// The chunk that is being built, and its keys and values.
     asked: Vec<Asked>,
     asked_bytes: Vec<u8>,
-    /// By the hash of a key: the round of the window's last operation on it. Even rounds have gets, odd ones writes.
+    /// By the hash of a key: the round of the chunk's last operation on it. Even rounds have gets, odd ones writes.
     rounds: Vec<u16>,
     value_bytes_max: usize,
-    /// Of each window that was sent: the place of each operation among the sent ones.
+    /// Of each chunk that was sent: the place of each operation among the sent ones.
     due: VecDeque<Vec<u16>>,
-    /// The answers to the oldest window as they came, and their values. `given` of them were passed on.
+    /// The answers to the oldest chunk as they came, and their values. `given` of them were passed on.
     answers: Vec<HeldAnswer>,
     answer_bytes: AnswerBytes,
     given: usize,
@@ -66,7 +66,7 @@ impl Regrouping {
         }
     }
 
-    /// Adds an operation to the window. Returns whether the window is full.
+    /// Adds an operation to the chunk. Returns whether the chunk is full.
     #[inline(always)]
     pub(crate) fn add(&mut self, operation: Operation<'_>) -> Result<bool, Fault> {
         let key = operation.key();
@@ -91,12 +91,12 @@ impl Regrouping {
             value,
             is_update: matches!(operation, Operation::Update { .. }),
         });
-        Ok(self.asked.len() == WINDOW_OPERATIONS_MAX
-            || self.asked.len() * self.value_bytes_max >= WINDOW_BYTES)
+        Ok(self.asked.len() == CHUNK_OPERATIONS_MAX
+            || self.asked.len() * self.value_bytes_max >= CHUNK_BYTES)
     }
 
-    /// Appends the commands of the window, and begins another.
-    pub(crate) fn end_window(
+    /// Appends the commands of the chunk, and begins another.
+    pub(crate) fn end_chunk(
         &mut self,
         protocol: &mut impl StoreProtocol,
         commands: &mut Vec<u8>,
@@ -124,7 +124,7 @@ impl Regrouping {
         Ok(())
     }
 
-    /// The next reply in the order of the frames; `None` until its window has all answers.
+    /// The next reply in the order of the frames; `None` until its chunk has all answers.
     ///
     /// # Errors
     /// Those of [`StoreProtocol::reply`].
@@ -151,11 +151,11 @@ impl Regrouping {
             }
             let operations = self.due.front().map_or(0, Vec::len);
             received.take_values(protocol, |value| {
-                let is_of_window = self.answers.len() < operations;
-                if is_of_window {
+                let is_of_chunk = self.answers.len() < operations;
+                if is_of_chunk {
                     self.hold(Answer::Value(value));
                 }
-                is_of_window
+                is_of_chunk
             });
         }
         let place = self.due[0][self.given];
@@ -164,7 +164,7 @@ impl Regrouping {
         Ok(Some(Reply::Answer(answer)))
     }
 
-    /// As [`StoreProtocol::take_values`], for the rest of a window of which [`reply`](Self::reply) has given an answer.
+    /// As [`StoreProtocol::take_values`], for the rest of a chunk of which [`reply`](Self::reply) has given an answer.
     #[inline(always)]
     pub(crate) fn take_values(&mut self, mut take: impl FnMut(&[u8]) -> bool) {
         for place in &self.due[0][self.given..] {

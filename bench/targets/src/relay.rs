@@ -245,7 +245,7 @@ impl<'a, P: StoreProtocol> Relay<'a, P> {
     fn advance(&mut self, context: &mut Context<'_>) -> Poll<Result<Pause, Fault>> {
         let driver = &mut *self.driver.lock();
         loop {
-            while self.stores.iter().all(StoreConnection::has_room)
+            while self.stores.iter().all(StoreConnection::is_writable)
                 && self.translate_request(driver)?
             {}
             let mut has_sent = false;
@@ -458,8 +458,8 @@ fn copy_values<P: StoreProtocol>(
     store.take_values(
         #[inline(always)]
         |value| {
-            let fill = |room: &mut [u8]| {
-                room.copy_from_slice(value);
+            let fill = |unfilled: &mut [u8]| {
+                unfilled.copy_from_slice(value);
                 true
             };
             let is_taken =
@@ -475,17 +475,17 @@ fn copy_values<P: StoreProtocol>(
     values as usize
 }
 
-/// The next reply of the store whose turn it is; `None` if it is incomplete. Without an `order` there is one store.
+/// The next reply of the store that must answer next; `None` if it is incomplete. Without an `order` there is one store.
 fn next_reply<'a, P: StoreProtocol>(
     stores: &'a mut [StoreConnection<P>],
     order: Option<&VecDeque<u16>>,
 ) -> Result<Option<Reply<'a>>, Fault> {
-    let turn = match order.map(VecDeque::front) {
+    let next = match order.map(VecDeque::front) {
         None => 0,
         Some(Some(server)) => usize::from(*server),
         Some(None) => return Ok(None),
     };
-    stores[turn].reply()
+    stores[next].reply()
 }
 
 /// Counts an answer by the same rules as a server does.

@@ -49,7 +49,7 @@ pub(crate) fn untranslatable() -> Fault {
     Fault::new("the client cannot translate this operation for the store; use a batchkv server")
 }
 
-/// Room for the answer to an update. Answers have only the fields that the driver reads.
+/// A buffer for the answer to an update. Answers have only the fields that the driver reads.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AnswerBuffer(Vec<u8>);
 

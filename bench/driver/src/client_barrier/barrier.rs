@@ -131,20 +131,21 @@ impl Barrier {
     /// # Errors
     /// When a client does not join within `limit`, or has another agreement.
     pub(crate) async fn join(
-        (member, address): (ClientPosition, Option<&str>),
+        position: ClientPosition,
+        address: Option<&str>,
         agreement: &str,
         limit: Duration,
         access: &AccessControl,
     ) -> Result<(Self, u64), BarrierError> {
         match address {
             None => Ok((Self::default(), random_run())),
-            Some(address) if member.client == 0 => {
+            Some(address) if position.client == 0 => {
                 let failed = |error| format!("--barrier {address}: cannot listen there: {error}");
                 let listener = TcpListener::bind(address).await;
                 let listener = listener.map_err(|error| BarrierError::Failed(failed(error)))?;
-                Self::lead(listener, member.clients, agreement, limit, access).await
+                Self::lead(listener, position.clients, agreement, limit, access).await
             }
-            Some(address) => Self::follow(address, member, agreement, limit, access).await,
+            Some(address) => Self::follow(address, position, agreement, limit, access).await,
         }
     }
 
@@ -212,7 +213,7 @@ impl Barrier {
     /// The other clients' side of [`join`](Self::join).
     async fn follow(
         address: &str,
-        member: ClientPosition,
+        position: ClientPosition,
         agreement: &str,
         limit: Duration,
         access: &AccessControl,
@@ -229,7 +230,7 @@ impl Barrier {
             follows: true,
             ..Self::default()
         };
-        let hello = format!("batchkv 1 client {member} {agreement}");
+        let hello = format!("batchkv 1 client {position} {agreement}");
         barrier.send(&hello).await;
         let join = BarrierPoint("join", limit);
         let run = barrier.peers[0].hear("run ", join).await?;
@@ -482,12 +483,12 @@ async fn accept(
     };
     let hello = read_line(&mut stream).await.unwrap_or_default();
     let words = hello.strip_prefix("batchkv 1 client ");
-    let Some((member, theirs)) = words.and_then(|words| words.split_once(' ')) else {
+    let Some((position, theirs)) = words.and_then(|words| words.split_once(' ')) else {
         return Ok(None);
     };
-    let member = place(member).ok();
-    let member = member.filter(|member| member.client > 0 && member.clients == clients);
-    let Some(ClientPosition { client, .. }) = member else {
+    let position = place(position).ok();
+    let position = position.filter(|position| position.client > 0 && position.clients == clients);
+    let Some(ClientPosition { client, .. }) = position else {
         return Ok(None);
     };
     match theirs == agreement {

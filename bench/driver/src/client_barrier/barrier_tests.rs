@@ -23,8 +23,15 @@ async fn join(
     agreement: &str,
     limit: Duration,
 ) -> Result<(Barrier, u64), BarrierError> {
-    let member = (ClientPosition { client, clients: 3 }, Some(address));
-    Barrier::join(member, agreement, limit, &AccessControl::default()).await
+    let position = ClientPosition { client, clients: 3 };
+    Barrier::join(
+        position,
+        Some(address),
+        agreement,
+        limit,
+        &AccessControl::default(),
+    )
+    .await
 }
 
 /// Client 0 of three clients, after all have joined.

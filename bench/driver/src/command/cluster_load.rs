@@ -58,7 +58,8 @@ impl ClusterLoad {
         Self {
             tasks,
             window,
-            // A full batch without room stops its task. So half is kept for those, and a silent partition stops the others later.
+            // A full batch without a free slot in its window stops its task. So half is kept for those,
+            // and a silent partition stops the others later.
             partial_window: window.div_ceil(2),
             has_waves: false,
         }

@@ -124,7 +124,7 @@ pub(crate) struct Config {
     pub(crate) shares_machine: bool,
     /// The consistency levels of a cluster; the default if the servers are not members of one.
     pub(crate) levels: ConsistencyLevels,
-    pub(crate) member: ClientPosition,
+    pub(crate) position: ClientPosition,
     /// Where client 0 listens; present when there are several clients.
     pub(crate) barrier: Option<String>,
     pub(crate) output: Option<PathBuf>,
@@ -213,7 +213,7 @@ impl Config {
             server_time: args.server_time,
             shares_machine: args.shares_machine,
             levels: levels(args)?,
-            member: args.client,
+            position: args.client,
             barrier,
             output: args.output.clone(),
             metrics_listen: metrics_listen(args)?,
@@ -267,7 +267,7 @@ impl Config {
             ("dedup-answers", self.dedup_answers.to_string()),
             ("check-linearizability", self.watched_share()),
             ("seed", self.seed.to_string()),
-            ("client", self.member.to_string()),
+            ("client", self.position.to_string()),
         ];
         if let Some(operations) = self.operations {
             flags.push(("operations", operations.to_string()));
@@ -385,7 +385,7 @@ impl Config {
 
     /// The position of worker `worker` among all workers of the run.
     pub(crate) fn share(&self, worker: usize) -> WorkerPosition {
-        let ClientPosition { client, clients } = self.member;
+        let ClientPosition { client, clients } = self.position;
         let share = WorkerPosition::new(client, clients, worker as u32, self.threads as u32);
         share.expect("checked for worker 0, and the others have the same client and counts")
     }
@@ -395,7 +395,7 @@ impl Config {
         let share = |all: u64, index: u32, parts: u32| {
             all / u64::from(parts) + u64::from(u64::from(index) < all % u64::from(parts))
         };
-        let ClientPosition { client, clients } = self.member;
+        let ClientPosition { client, clients } = self.position;
         share(
             share(self.operations.unwrap_or(0), client, clients),
             task,

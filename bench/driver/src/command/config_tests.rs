@@ -226,7 +226,7 @@ fn workloads_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn a_read_modify_write_needs_room_for_two() {
+fn a_read_modify_write_needs_a_batch_of_two() {
     let text = config("--workload F --batch-size 1").unwrap_err();
     assert!(
         text.contains("'1' for '--batch-size': allowed are 2 and more"),
@@ -263,9 +263,9 @@ fn a_client_knows_its_position() {
     assert!(alone.contains("--barrier HOST:PORT"), "{alone}");
     refused("--barrier nowhere", &["HOST:PORT"]);
     let Config {
-        member, barrier, ..
+        position, barrier, ..
     } = config("--client 1/2 --barrier a:9000").unwrap();
-    assert_eq!((member.client, member.clients), (1, 2));
+    assert_eq!((position.client, position.clients), (1, 2));
     assert_eq!(barrier.as_deref(), Some("a:9000"));
     let many = config("--client 0/65536 --barrier a:9000 --threads 2").unwrap_err();
     assert!(many.contains("65536 workers"));

@@ -32,7 +32,7 @@ pub(crate) fn expected(spec: &Spec, map: &PartitionMap, servers: usize) -> Optio
 /// # Errors
 /// When the client is not one of the run's clients, which the configuration excludes.
 pub(crate) fn verify(config: &Config, servers: u32) -> anyhow::Result<Proof> {
-    let (client, clients) = (config.member.client, config.member.clients);
+    let (client, clients) = (config.position.client, config.position.clients);
     let sample = SkewSample::draw(&config.spec, config.seed, client, config.tasks, SAMPLE_MAX);
     let fingerprint = fingerprint(&config.spec, config.seed, client, clients, config.tasks)?;
     let mut text = format!(

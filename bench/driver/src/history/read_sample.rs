@@ -80,8 +80,8 @@ impl ReadSample {
     fn sampled_second(&self, now: Instant, (start, end): (Instant, Instant)) -> Option<u64> {
         let elapsed = now.checked_duration_since(start).filter(|_| now < end)?;
         let second = elapsed.as_secs();
-        let has_room = (self.operations.len() as u64) < self.share * (second + 1) / self.secs;
-        (has_room && elapsed.subsec_millis() < SAMPLED_MILLIS).then_some(second)
+        let is_below_share = (self.operations.len() as u64) < self.share * (second + 1) / self.secs;
+        (is_below_share && elapsed.subsec_millis() < SAMPLED_MILLIS).then_some(second)
     }
 }
 

@@ -62,8 +62,8 @@ impl WriteLog {
             .ok()
             .filter(|_| record < RECORDS_MAX)?;
         if place >= self.entries.len() {
-            let room = (place + 1).next_power_of_two();
-            self.entries.resize(room, RecordWrites::default());
+            let length = (place + 1).next_power_of_two();
+            self.entries.resize(length, RecordWrites::default());
         }
         self.entries.get_mut(place)
     }

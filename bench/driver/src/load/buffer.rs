@@ -42,11 +42,11 @@ pub(crate) enum FillOutcome {
 }
 
 impl Buffer {
-    /// An empty one, with room for so many steps.
-    pub(crate) fn new(inflight: InflightWindow, room_steps: usize) -> Self {
+    /// An empty one, with a capacity of so many steps.
+    pub(crate) fn new(inflight: InflightWindow, capacity_steps: usize) -> Self {
         Self {
             inflight: Rc::new(inflight),
-            steps: Vec::with_capacity(room_steps),
+            steps: Vec::with_capacity(capacity_steps),
             bytes: 0,
             starts: StartTimes::default(),
             intended: Vec::new(),
@@ -55,14 +55,14 @@ impl Buffer {
         }
     }
 
-    /// Whether it has no room for another operation, where so many steps make it full.
+    /// Whether it cannot take another operation, where so many steps make it full.
     #[inline]
     pub(crate) fn is_full(&self, worker: &Worker, full_steps: usize) -> bool {
         let cluster = worker.cluster.as_ref();
         self.steps.len() >= full_steps || cluster.is_some_and(|it| it.is_full(self.bytes))
     }
 
-    /// Lets the operations that were generated ahead begin at the moment when the window got room, if it has.
+    /// Lets the operations that were generated ahead begin at the moment when the window got a free slot, if it has.
     pub(super) fn start_ahead(&mut self, worker: &Worker) {
         let Some(freed) = self.inflight.freed().filter(|_| self.ahead > 0) else {
             return;

@@ -66,7 +66,7 @@ pub(crate) struct ClusterStats {
     put_bytes_max: usize,
     /// What a get takes beside its key. The fills that follow a group must fit one group, too.
     get_bytes: usize,
-    /// Bytes from which on a buffer has no room for another operation; `None` if no group has room for one.
+    /// Bytes from which on a buffer cannot take another operation; `None` if no group can take one.
     full_bytes: Option<usize>,
 }
 
@@ -101,7 +101,7 @@ impl ClusterStats {
     }
 
     /// Whether an operation of the workload fits a group beside others, as both halves of a read-modify-write must.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn fits_a_group(&self) -> bool {
         self.full_bytes.is_some()
     }
 
@@ -127,13 +127,13 @@ impl ClusterStats {
         }
     }
 
-    /// Whether steps of so many bytes leave no room for another operation.
+    /// Whether steps of so many bytes are so long that no further operation fits.
     #[inline]
     pub(crate) fn is_full(&self, bytes: usize) -> bool {
         bytes > self.full_bytes.unwrap_or(0)
     }
 
-    /// Room to ask for, in bytes, for a group of so many steps.
+    /// The capacity to ask for, in bytes, for a group of so many steps.
     pub(crate) fn group_bytes(&self, steps: usize) -> usize {
         match steps {
             // It may be longer than any group of several.

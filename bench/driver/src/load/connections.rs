@@ -86,7 +86,7 @@ impl WorkerConnections {
         registry: &Arc<ServerRegistry>,
         pumps: &mut JoinSet<()>,
     ) -> Result<Self, ConnectFailure> {
-        let client_id = config.member.client_id(run);
+        let client_id = config.position.client_id(run);
         let options = ConnectOptions {
             client_id: Some(client_id),
             dedup_answers: config.dedup_answers,
@@ -119,9 +119,9 @@ impl WorkerConnections {
         check_updates(config, &greeted)?;
         let mut answered = greeted.iter().flatten();
         if let Some(member) = answered.find(|greeting| greeting.is_of_cluster()) {
-            let turns = connections_of(config, index, member.hello().threads as usize);
-            let turns = NonZeroUsize::new(turns).unwrap_or(NonZeroUsize::MIN);
-            let each = turns.saturating_mul(CONNECTIONS_PER_TURN);
+            let count = connections_of(config, index, member.hello().threads as usize);
+            let count = NonZeroUsize::new(count).unwrap_or(NonZeroUsize::MIN);
+            let each = count.saturating_mul(CONNECTIONS_PER_TURN);
             let greeted = greeted.into_iter().map(Result::ok).collect();
             return Ok(Self::of_cluster(config, greeted, options, each, registry).await?);
         }
@@ -248,13 +248,13 @@ impl WorkerConnections {
     /// The connection to `destination` that `task` uses, or which one of those to each server: tasks go round the
     /// workers first, then round a worker's connections.
     pub(crate) fn link_of(&self, destination: usize, task: u32) -> usize {
-        let turn = task as usize / self.threads;
+        let own_task = task as usize / self.threads;
         let Routing::Fixed(links) = &self.way else {
-            return turn;
+            return own_task;
         };
         let first = links.partition_point(|(server, _)| *server < destination);
         let count = links[first..].partition_point(|(server, _)| *server == destination);
-        first + turn % count
+        first + own_task % count
     }
 
     pub(crate) fn submit(&self, link: usize, request: Request) {

@@ -232,7 +232,7 @@ fn misfit(config: &Config, links: &WorkerConnections) -> Option<ConfigError> {
     if has(Kind::Scan) && !links.can_scan {
         return Some(config.mix_flag.wrong(SCANS_NEED));
     }
-    if has(Kind::ReadModifyWrite) && links.cluster.as_ref().is_some_and(|it| !it.has_room()) {
+    if has(Kind::ReadModifyWrite) && links.cluster.as_ref().is_some_and(|it| !it.fits_a_group()) {
         let reason = "a cluster takes get and put of a read-modify-write in one group of at most 16 KiB; allowed are shorter values";
         return Some(wrong("value-bytes", spec.value_sizes(), reason));
     }

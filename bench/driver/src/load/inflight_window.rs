@@ -19,8 +19,8 @@ pub(crate) struct InflightWindow {
     pub(crate) link: usize,
     unanswered: Cell<usize>,
     /// When a request ended last for which the task waited.
-    room_since: Cell<Instant>,
-    /// When the first request ended since the last one was sent. A window that was full has had room since then.
+    unblocked_at: Cell<Instant>,
+    /// When the first request ended since the last one was sent. A window that was full has had a free slot since then.
     freed: Cell<Option<Instant>>,
     /// Present in an open loop without `--linger`.
     spacing: Option<RefCell<SendSpacing>>,
@@ -40,7 +40,7 @@ impl InflightWindow {
             server,
             link,
             unanswered: Cell::new(0),
-            room_since: Cell::new(clock::now()),
+            unblocked_at: Cell::new(clock::now()),
             freed: Cell::new(None),
             spacing: spacing.map(RefCell::new),
             waiting: RefCell::new(None),
@@ -49,20 +49,20 @@ impl InflightWindow {
     }
 
     /// Waits until fewer than `window` requests are unanswered. Only the inflight's task waits here.
-    pub(crate) async fn room(&self, window: usize) {
-        poll_fn(|cx| self.poll_room(window, cx)).await;
+    pub(crate) async fn wait_for_slot(&self, window: usize) {
+        poll_fn(|cx| self.poll_slot(window, cx)).await;
     }
 
     /// Whether fewer than `window` requests are unanswered; else the task is woken when one ends.
-    pub(crate) fn poll_room(&self, window: usize, cx: &Context<'_>) -> Poll<()> {
-        if self.has_room(window) {
+    pub(crate) fn poll_slot(&self, window: usize, cx: &Context<'_>) -> Poll<()> {
+        if self.has_slot(window) {
             return Poll::Ready(());
         }
         *self.waiting.borrow_mut() = Some(cx.waker().clone());
         Poll::Pending
     }
 
-    pub(crate) fn has_room(&self, window: usize) -> bool {
+    pub(crate) fn has_slot(&self, window: usize) -> bool {
         self.unanswered.get() < window
     }
 
@@ -84,9 +84,9 @@ impl InflightWindow {
         self.spacing.as_ref().map(|spacing| spacing.borrow().next)
     }
 
-    /// When the task had waited for a request's end last: since then there has been room for another.
-    pub(crate) fn room_since(&self) -> Instant {
-        self.room_since.get()
+    /// When the task had waited for a request's end last: since then there has been a free slot.
+    pub(crate) fn unblocked_at(&self) -> Instant {
+        self.unblocked_at.get()
     }
 
     /// A request that was `queued` then has ended at `now`. Its operations were `charged` to the budget.
@@ -104,7 +104,7 @@ impl InflightWindow {
             }
         }
         if let Some(waiting) = self.waiting.take() {
-            self.room_since.set(now);
+            self.unblocked_at.set(now);
             waiting.wake();
         }
     }

@@ -129,7 +129,7 @@ impl RequestMemory {
         self.frames[self.found_frame]
     }
 
-    /// Empties it, and keeps the room.
+    /// Empties it, and keeps its capacity.
     pub(crate) fn clear(&mut self) {
         self.steps.clear();
         self.versions.clear();

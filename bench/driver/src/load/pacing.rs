@@ -9,9 +9,9 @@ use crate::load::schedule::Schedule;
 
 /// When a task's operations begin.
 pub(crate) enum Pacing {
-    /// As soon as there is room for them.
+    /// As soon as their window has a free slot.
     Closed,
-    /// When they arrive, whether there is room or not.
+    /// When they arrive, whether their window has a free slot or not.
     Open(Open),
 }
 
@@ -148,26 +148,27 @@ impl Open {
     }
 
     /// Whom the operations of a buffer that was `ready` have waited for, if they arrived in the window: those that joined it
-    /// later, since they arrived. Until `room_since` too many were unanswered, and from there to `now` the client itself
+    /// later, since they arrived. Until `unblocked_at` too many were unanswered, and from there to `now` the client itself
     /// was late. Times without a type are nanoseconds since [`begin`](Self::begin).
     pub(crate) fn waits(
         &self,
         intended: impl Iterator<Item = u64>,
         ready: u64,
-        room_since: Instant,
+        unblocked_at: Instant,
         now: Instant,
     ) -> Offered {
         let Some((start, end)) = self.window else {
             return Offered::default();
         };
         let nanos = |at: Instant| at.saturating_duration_since(self.begin).as_nanos() as u64;
-        let (window, room_since, now) = (nanos(start)..nanos(end), nanos(room_since), nanos(now));
+        let (window, unblocked_at, now) =
+            (nanos(start)..nanos(end), nanos(unblocked_at), nanos(now));
         let (mut blocked_nanos, mut tardy_nanos) = (0, 0);
         for intended in intended.filter(|intended| window.contains(intended)) {
             let since = intended.max(ready).min(now);
-            let room = room_since.max(since).min(now);
-            blocked_nanos += room - since;
-            tardy_nanos += now - room;
+            let unblocked = unblocked_at.max(since).min(now);
+            blocked_nanos += unblocked - since;
+            tardy_nanos += now - unblocked;
         }
         Offered {
             blocked_micros: blocked_nanos / 1000,
@@ -260,16 +261,21 @@ mod tests {
         let begin = Instant::now();
         let mut open = open(begin, MILLI * 2);
         let arrivals = || (0..=11).map(|k| k * MILLI_NANOS);
-        let waits = |open: &Open, room: u32, now: u32| {
+        let waits = |open: &Open, unblocked: u32, now: u32| {
             let ready = open.ready(0, None);
-            let waits = open.waits(arrivals(), ready, begin + MILLI * room, begin + MILLI * now);
+            let waits = open.waits(
+                arrivals(),
+                ready,
+                begin + MILLI * unblocked,
+                begin + MILLI * now,
+            );
             (waits.blocked_micros / 1000, waits.tardy_micros / 1000)
         };
         assert_eq!(waits(&open, 10, 11), (0, 0), "no window is known");
         open.measure(Some((begin, begin + MILLI * 12)));
         // Three since the batch was ready, at 2 ms, then each since its arrival: 3 x 8 + 7 + 6 + ... + 1 ms.
         assert_eq!(waits(&open, 10, 11), (52, 11));
-        // There was room before it was ready: all is the client's own.
+        // A slot was free before it was ready: all is the client's own.
         assert_eq!(waits(&open, 1, 11), (0, 63));
         open.measure(Some((begin + MILLI * 9, begin + MILLI * 11)));
         assert_eq!(waits(&open, 10, 11), (1, 2));

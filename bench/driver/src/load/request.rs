@@ -161,7 +161,7 @@ impl Request {
         self.worker.stats.borrow_mut().note_pause(pause);
     }
 
-    /// The request has ended, and makes room for another.
+    /// The request has ended, and frees its slot in the window.
     fn leave(mut self) {
         let now = clock::now();
         self.worker.mark_over(now, false);

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_take_turns_in_constant_arrivals() {
+    fn tasks_alternate_in_constant_arrivals() {
         let mut tasks = [0, 1, 2, 3].map(|task| schedule(Arrivals::Constant, task, 4));
         let mut all: Vec<u128> = tasks
             .iter_mut()

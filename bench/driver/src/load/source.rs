@@ -108,7 +108,7 @@ impl Source {
 
     /// One batch for each server, with the workload's share of writes. The workload's streams stay untouched.
     pub(crate) fn calibration(config: &Config, task: u32, batch_size: usize) -> Self {
-        let client = config.member.client.into();
+        let client = config.position.client.into();
         let mut random = Random::new(&[
             config.seed,
             client,

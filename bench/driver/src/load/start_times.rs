@@ -34,7 +34,7 @@ struct Span {
 }
 
 impl StartTimes {
-    /// Forgets all, and keeps the room.
+    /// Forgets all, and keeps its capacity.
     pub(crate) fn clear(&mut self) {
         (self.first, self.left) = (None, 0);
         self.spans.clear();

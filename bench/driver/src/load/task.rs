@@ -67,8 +67,8 @@ pub(crate) struct Task {
     puts_follow: bool,
     /// Operations are drawn when their request is written.
     is_lazy: bool,
-    /// When it had waited for room last, whichever server's.
-    room_since: Instant,
+    /// When it had last waited for a free slot, at any destination.
+    unblocked_at: Instant,
     /// Steps of an open loop's full buffers since the task has yielded.
     unyielded_steps: usize,
 }
@@ -97,7 +97,7 @@ impl Task {
         let full_steps = match &source {
             Source::Load(_) | Source::Counters(..) => config.batch_size.max(LOAD_BATCH_SIZE_MIN),
             Source::Mixed(steps) => steps.batch_size,
-            // Room for both halves of a read-modify-write is left.
+            // Both halves of a read-modify-write must fit.
             Source::Run { .. } => config.batch_size - usize::from(pairs),
             Source::Gets(StepKind::SurveyGet, _) => survey::batch_size(config),
             Source::Gets(..) => config.batch_size,
@@ -110,8 +110,8 @@ impl Task {
         let is_unlimited = budget.is_none() && matches!(extent, Extent::Unlimited);
         let is_lazy = is_run && is_unlimited && can_be_lazy(config, &links);
         // A cluster's partitions are many, and groups short.
-        let needs_room = links.cluster.is_none() && !is_lazy;
-        let room_steps = if needs_room { full_steps + 1 } else { 0 };
+        let needs_capacity = links.cluster.is_none() && !is_lazy;
+        let capacity_steps = if needs_capacity { full_steps + 1 } else { 0 };
         let is_spaced = is_run && config.offer.is_some_and(|offer| offer.linger.is_none());
         let spacing = is_spaced.then(|| SendSpacing::new(config.partial_window, clock::now()));
         let inflight = |destination| {
@@ -122,7 +122,7 @@ impl Task {
                 spacing,
             )
         };
-        let buffer = |destination| Buffer::new(inflight(destination), room_steps);
+        let buffer = |destination| Buffer::new(inflight(destination), capacity_steps);
         Self {
             source,
             pacing,
@@ -142,7 +142,7 @@ impl Task {
             puts_follow: is_run
                 && (config.cache || worker.spec.mix().share(Kind::CompareAndSet) > 0.0),
             is_lazy,
-            room_since: clock::now(),
+            unblocked_at: clock::now(),
             unyielded_steps: 0,
             worker,
             links,
@@ -185,7 +185,7 @@ impl Task {
         self.send_wave();
         self.give_up();
         for buffer in &self.buffers {
-            buffer.inflight.room(1).await;
+            buffer.inflight.wait_for_slot(1).await;
         }
     }
 
@@ -249,7 +249,7 @@ impl Task {
                 false => fresh.len(),
             };
             // Each operation of `--in-flight` stands for a caller, who also waits for the window.
-            if self.budget.is_some() || buffer.inflight.has_room(self.window) {
+            if self.budget.is_some() || buffer.inflight.has_slot(self.window) {
                 buffer.starts.add(from, to, count);
                 started += count;
             } else {
@@ -263,7 +263,7 @@ impl Task {
         operations
     }
 
-    /// Sends what has waited long enough and has room, then waits until there is something to do.
+    /// Sends what has waited long enough and has a free slot, then waits until there is something to do.
     async fn idle(&mut self, now: Instant) {
         let Pacing::Open(open) = &self.pacing else {
             return;
@@ -276,7 +276,7 @@ impl Task {
         };
         let overdue =
             |buffer: &Buffer| !buffer.steps.is_empty() && open.is_overdue(first(buffer), now);
-        let ready = |buffer: &Buffer| overdue(buffer) && buffer.inflight.has_room(window);
+        let ready = |buffer: &Buffer| overdue(buffer) && buffer.inflight.has_slot(window);
         if let Some(server) = self.buffers.iter().position(ready) {
             return self.send(server, now).await;
         }
@@ -288,21 +288,23 @@ impl Task {
         let wake = open.wake(firsts, missing_steps);
         let wake = wake.map_or(longest, |wake| wake.min(longest));
         let mut sleep = pin!(sleep_until(wake.into()));
-        let room = |cx: &mut Context<'_>| {
+        let can_send = |cx: &mut Context<'_>| {
             self.buffers.iter().any(|buffer| {
                 let inflight = &buffer.inflight;
                 if overdue(buffer) {
-                    return inflight.poll_room(window, cx).is_ready();
+                    return inflight.poll_slot(window, cx).is_ready();
                 }
                 // The last answer ends the spacing.
-                inflight.next_partial() > Some(now) && inflight.poll_room(1, cx).is_ready()
+                inflight.next_partial() > Some(now) && inflight.poll_slot(1, cx).is_ready()
             })
         };
         let mut timer = pin!(self.worker.timer(wake));
-        poll_fn(|cx| match room(cx) || timer.as_mut().poll(cx).is_ready() {
-            true => Poll::Ready(()),
-            false => sleep.as_mut().poll(cx),
-        })
+        poll_fn(
+            |cx| match can_send(cx) || timer.as_mut().poll(cx).is_ready() {
+                true => Poll::Ready(()),
+                false => sleep.as_mut().poll(cx),
+            },
+        )
         .await;
     }
 
@@ -315,19 +317,19 @@ impl Task {
         Some(end + open.linger() + CATCH_UP_TIME)
     }
 
-    /// Waits for room in a window or in the budget; false when that came too late. What arrives in the meantime
-    /// is asked for when there is room, with the times for which it was intended.
-    async fn in_time(&self, room: impl Future<Output = ()>) -> bool {
+    /// Waits for a slot in a window, or for the budget; false when that came too late. What arrives in the meantime
+    /// is asked for afterwards, with the times for which it was intended.
+    async fn in_time(&self, wait: impl Future<Output = ()>) -> bool {
         match self.limit() {
-            Some(limit) => timeout_at(limit.into(), room).await.is_ok(),
+            Some(limit) => timeout_at(limit.into(), wait).await.is_ok(),
             None => {
-                room.await;
+                wait.await;
                 true
             }
         }
     }
 
-    /// The budget is used up at `now`, so no buffer can grow: sends those whose windows have room, and waits for a request's
+    /// The budget is used up at `now`, so no buffer can grow: sends those whose windows have a free slot, and waits for a request's
     /// end. The other buffers grow while their servers answer. So do all buffers, until their wave is due.
     async fn send_partial(&mut self, now: Instant) {
         if let (Some(wave), Some(budget)) = (&mut self.wave, &self.budget) {
@@ -340,7 +342,7 @@ impl Task {
         }
         for server in 0..self.buffers.len() {
             let buffer = &self.buffers[server];
-            if !buffer.steps.is_empty() && buffer.inflight.has_room(self.window) {
+            if !buffer.steps.is_empty() && buffer.inflight.has_slot(self.window) {
                 self.send(server, now).await;
             }
         }
@@ -348,7 +350,7 @@ impl Task {
         // A worker that stops has sent nothing to wait for.
         if let Some(budget) = self.budget.as_ref().filter(|_| !self.worker.is_stopping()) {
             self.in_time(budget.available()).await;
-            self.room_since = clock::now();
+            self.unblocked_at = clock::now();
         }
     }
 
@@ -370,9 +372,9 @@ impl Task {
         }
     }
 
-    /// Sends a buffer, in a closed loop full at `full`, once its server's window has room.
+    /// Sends a buffer, in a closed loop full at `full`, once its server's window has a free slot.
     async fn send(&mut self, server: usize, full: Instant) {
-        if let Some((inflight, ready)) = self.enter_window(server, full).await {
+        if let Some((inflight, ready)) = self.take_slot(server, full).await {
             let steps = self.buffers[server].steps.len();
             let link = inflight.link;
             let request = self.request(server, inflight, ready);
@@ -382,7 +384,7 @@ impl Task {
 
     /// Sends the only server a request that was asked for at `asked`, and has no operations yet.
     async fn send_lazy(&mut self, asked: Instant) {
-        if let Some((inflight, asked)) = self.enter_window(0, asked).await
+        if let Some((inflight, asked)) = self.take_slot(0, asked).await
             && let Source::Run(run) = &self.source
         {
             let lazy = LazyGeneration {
@@ -395,24 +397,24 @@ impl Task {
         }
     }
 
-    /// Waits for a place in a server's window, and takes it. `None` if it comes too late, or the worker stops.
+    /// Waits for a slot in a server's window, and takes it. `None` if it comes too late, or the worker stops.
     /// Also returns when the request was ready: in a closed loop at `full`, unless it was generated ahead.
-    async fn enter_window(
+    async fn take_slot(
         &mut self,
         server: usize,
         full: Instant,
     ) -> Option<(Rc<InflightWindow>, Instant)> {
         let inflight = Rc::clone(&self.buffers[server].inflight);
-        let must_wait = !inflight.has_room(self.window);
+        let must_wait = !inflight.has_slot(self.window);
         if must_wait {
             // The window may be full of requests that wait for their wave.
             self.send_wave();
         }
-        if !self.in_time(inflight.room(self.window)).await || self.worker.is_stopping() {
+        if !self.in_time(inflight.wait_for_slot(self.window)).await || self.worker.is_stopping() {
             return None;
         }
         // Meanwhile those for other servers waited as well.
-        self.room_since = self.room_since.max(inflight.room_since());
+        self.unblocked_at = self.unblocked_at.max(inflight.unblocked_at());
         let is_ahead = self.buffers[server].ahead > 0 || self.is_lazy && must_wait;
         let ready = match (&self.pacing, inflight.freed()) {
             (Pacing::Open(open), _) => self.ready(open, server),
@@ -490,7 +492,7 @@ impl Task {
         let operations = buffer.steps.iter().zip(&buffer.intended);
         let operations = operations.filter(|(step, _)| step.is_operation());
         let intended = operations.map(|(_, intended)| *intended);
-        let waits = open.waits(intended, ready, self.room_since, clock::now());
+        let waits = open.waits(intended, ready, self.unblocked_at, clock::now());
         self.worker.stats.borrow_mut().arrivals().0.add(&waits);
         open.instant(ready)
     }

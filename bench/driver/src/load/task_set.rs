@@ -317,7 +317,7 @@ impl TaskSet {
             number,
             config.tasks,
             config.seed,
-            config.member.client,
+            config.position.client,
         );
         Pacing::Open(Open::new(schedule, begin, offer.linger.unwrap_or_default()))
     }

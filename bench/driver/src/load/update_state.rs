@@ -29,7 +29,7 @@ pub(crate) struct UpdateState {
     pub(crate) audit: RefCell<IncrementAudit>,
     /// A put of the run, without its value.
     pub(crate) put: Update<'static>,
-    /// Room to encode a conditional put.
+    /// A buffer to encode a conditional put.
     pub(crate) head: RefCell<Vec<u8>>,
     /// Records with the versions that conditional puts have replaced. Empty if acknowledged writes may be lost.
     replaced: RefCell<Vec<(u64, u64)>>,

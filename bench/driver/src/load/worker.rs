@@ -99,9 +99,9 @@ pub(crate) struct Worker {
     payload: Cell<Traffic>,
     /// Memory of ended requests.
     pub(crate) spare: RefCell<Vec<RequestMemory>>,
-    /// Room for what is drawn for a request that is about to be written.
+    /// A buffer for what is drawn for a request that is about to be written.
     pub(crate) drawn: RefCell<Vec<Step>>,
-    /// Room for the keys that are being placed or written.
+    /// A buffer for the keys that are being placed or written.
     pub(crate) keys: RefCell<FormattedKeys>,
     /// What became unknown on each connection.
     unknown: RefCell<Vec<Kinds>>,
@@ -142,7 +142,7 @@ impl Worker {
             fault_log: { config.faults.clone() }.map(|plan| FaultLog::new(plan, servers).into()),
             unsettled_loads: Arc::clone(&config.unsettled_loads),
             seed: config.seed,
-            client: config.member.client,
+            client: config.position.client,
             run,
             verify: config.verify,
             timer: None,

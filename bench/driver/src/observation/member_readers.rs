@@ -108,7 +108,7 @@ impl Reader {
     async fn read(&mut self) {
         let config = Arc::clone(&self.config);
         let options = ConnectOptions {
-            client_id: Some(config.member.client_id(self.run)),
+            client_id: Some(config.position.client_id(self.run)),
             maps: true,
             cluster: true,
             credentials: config.credentials(),

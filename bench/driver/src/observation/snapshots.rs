@@ -146,7 +146,7 @@ impl Snapshots {
     pub(crate) fn start_delay_samples(&mut self, config: &Config) {
         let secs = config.measured_secs;
         self.delay_sampler.start("the client", None, secs);
-        let servers = self.servers.iter().filter(|_| config.member.client == 0);
+        let servers = self.servers.iter().filter(|_| config.position.client == 0);
         for server in servers {
             if let Some(lines) = &server.lines {
                 self.delay_sampler

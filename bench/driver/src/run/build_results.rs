@@ -52,7 +52,7 @@ pub(crate) fn results(
         samples
     });
     let node = |samples: &Samples| NodeSeries {
-        name: format!("client {}", config.member.client),
+        name: format!("client {}", config.position.client),
         role: Role::Client,
         address: None,
         samples: samples.clone(),
@@ -79,7 +79,7 @@ pub(crate) fn results(
     summary.busiest_threads = one_per_program(
         outcome
             .snapshots
-            .busiest_threads(config.member.client as usize),
+            .busiest_threads(config.position.client as usize),
     );
     summary.violation = stale_read
         .flatten()
@@ -231,7 +231,7 @@ fn facts(
         }));
     }
     let (counts, spec) = (total.counts, &config.spec);
-    let (client, tasks) = (config.member.client, config.tasks);
+    let (client, tasks) = (config.position.client, config.tasks);
     let server = |part: &&ServerFigures| ObservedServer {
         address: part.address.clone(),
         on_client_machine: part.told.and_then(|told| told.on_client_machine),
@@ -249,7 +249,8 @@ fn facts(
         is_cache: config.cache,
         verify: config.verify,
         misses_judged: config.levels.is_linearizable()
-            && (!deletes || config.member.clients == 1 && spec.records() <= presence::RECORDS_MAX),
+            && (!deletes
+                || config.position.clients == 1 && spec.records() <= presence::RECORDS_MAX),
         written,
         checks,
         examples,
@@ -342,7 +343,7 @@ fn clocks(
         name: "client 0".into(),
         rate: outcome.clock_rate,
     };
-    let other = (config.member.client > 0).then_some(client_0);
+    let other = (config.position.client > 0).then_some(client_0);
     let steady = servers
         .iter()
         .enumerate()
@@ -423,12 +424,12 @@ pub(crate) fn settings(config: &Config) -> anyhow::Result<serde_json::Value> {
 fn workload(config: &Config) -> anyhow::Result<BTreeMap<String, String>> {
     let mut workload = named(config.spec.description());
     workload.insert("line".into(), config.spec.to_string());
-    let member = &config.member;
+    let position = &config.position;
     let fingerprint = fingerprint(
         &config.spec,
         config.seed,
-        member.client,
-        member.clients,
+        position.client,
+        position.clients,
         config.tasks,
     )?;
     workload.insert("fingerprint".into(), format!("{fingerprint:016x}"));

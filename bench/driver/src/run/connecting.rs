@@ -78,7 +78,7 @@ impl Run {
             counted(self.config.threads, "worker thread"),
         ));
         let snapshots = &mut self.outcome.snapshots;
-        let id = self.config.member.client_id(self.outcome.run);
+        let id = self.config.position.client_id(self.outcome.run);
         snapshots
             .connect(&self.config, &self.outcome.roster, id)
             .await;
@@ -143,7 +143,7 @@ impl Run {
 /// Tracks which records exist in a workload with deletes; `None` where other clients may delete, too.
 fn presence(config: &Config) -> Option<Presence> {
     let deletes = config.spec.mix().share(Kind::Delete) > 0.0;
-    let alone = deletes && config.member.clients == 1 && config.levels.is_linearizable();
+    let alone = deletes && config.position.clients == 1 && config.levels.is_linearizable();
     alone
         .then(|| Presence::new(config.spec.records(), config.load))
         .flatten()

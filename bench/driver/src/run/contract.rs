@@ -74,7 +74,11 @@ impl Run {
         }
         if config.started_store.is_some() {
             // All shards run the same program.
-            if let Some(target) = config.targets.first().filter(|_| config.member.client == 0) {
+            if let Some(target) = config
+                .targets
+                .first()
+                .filter(|_| config.position.client == 0)
+            {
                 self.try_contract(target).await?;
             }
             self.await_clients().await?;
@@ -138,7 +142,7 @@ impl Run {
 
     /// Client 0 tries a running store. The run's trouble gets only one explanation.
     async fn diagnosis(&mut self, target: &Target, occasion: Occasion) -> Option<String> {
-        let is_own_job = self.config.started_store.is_none() && self.config.member.client == 0;
+        let is_own_job = self.config.started_store.is_none() && self.config.position.client == 0;
         let is_trouble = occasion == Occasion::Trouble;
         let is_known = self.outcome.wrong_order.is_some() || (is_trouble && self.has_diagnosis);
         if !is_own_job || is_known {

@@ -38,7 +38,7 @@ pub(crate) struct IntervalAggregator {
 impl IntervalAggregator {
     pub(crate) fn of(config: &Config) -> Self {
         let are_wanted = std::env::var_os(HISTOGRAMS_VARIABLE).is_some();
-        Self::new(config.threads, are_wanted && config.member.clients > 1)
+        Self::new(config.threads, are_wanted && config.position.clients > 1)
     }
 
     fn new(workers: usize, has_histograms: bool) -> Self {

@@ -41,7 +41,7 @@ impl Run {
 
     /// Client 0 reads each member, once all records are loaded.
     pub(super) fn start_member_readers(&mut self) {
-        if self.config.member.client != 0 || self.config.member_records.is_empty() {
+        if self.config.position.client != 0 || self.config.member_records.is_empty() {
             return;
         }
         let hosts = match self.config.targets.first() {

@@ -18,8 +18,13 @@ const IN_MEMORY: [&str; 2] = ["Redis ", "Valkey "];
 pub(super) fn hopeless(config: &Config, servers: Option<&[&FullStatus]>) -> Option<String> {
     let records = config.spec.records();
     let needed_bytes = records as f64 * config.spec.record_bytes();
-    let room_bytes = room(servers.filter(|_| config.load)?)?;
-    too_much(records, needed_bytes, room_bytes, " and their --max-memory")
+    let available_bytes = available_memory(servers.filter(|_| config.load)?)?;
+    too_much(
+        records,
+        needed_bytes,
+        available_bytes,
+        " and their --max-memory",
+    )
 }
 
 /// As [`hopeless`], for another store that the launcher has started. Shards on one machine share its memory.
@@ -44,7 +49,7 @@ pub(super) fn is_in_memory(settings: &BTreeMap<String, String>) -> bool {
 
 /// The number of bytes that all servers together can hold; `None` if a server does not report its memory. Servers on one
 /// machine share its memory.
-fn room(servers: &[&FullStatus]) -> Option<u64> {
+fn available_memory(servers: &[&FullStatus]) -> Option<u64> {
     let mut machines: BTreeMap<u64, u64> = BTreeMap::new();
     for server in servers {
         let (machine, memory_bytes) = (server.status.machine, server.memory_bytes);
@@ -59,16 +64,21 @@ fn room(servers: &[&FullStatus]) -> Option<u64> {
     Some(machines.values().fold(0, add))
 }
 
-fn too_much(records: u64, needed_bytes: f64, room_bytes: u64, other_limit: &str) -> Option<String> {
-    let room = room_bytes as f64;
-    (needed_bytes > room).then(|| {
+fn too_much(
+    records: u64,
+    needed_bytes: f64,
+    available_bytes: u64,
+    other_limit: &str,
+) -> Option<String> {
+    let available = available_bytes as f64;
+    (needed_bytes > available).then(|| {
         format!(
             "the keys and values of {} records are {}, but all servers together can hold {} at most, by the \
              memory of their machines{other_limit}; load fewer records (--records) or shorter values \
              (--value-bytes)",
             grouped(records),
             size_text(needed_bytes),
-            size_text(room)
+            size_text(available)
         )
     })
 }
@@ -96,18 +106,19 @@ mod tests {
 
     #[test]
     fn servers_of_a_machine_share_its_memory() {
-        let room = |servers: &[FullStatus]| room(&servers.iter().collect::<Vec<_>>());
+        let available =
+            |servers: &[FullStatus]| available_memory(&servers.iter().collect::<Vec<_>>());
         let (free, limited) = (server(1, 100, None), server(1, 100, Some(30)));
-        assert_eq!(room(&[free.clone(), free.clone()]), Some(100));
-        assert_eq!(room(&[limited.clone(), limited.clone()]), Some(60));
+        assert_eq!(available(&[free.clone(), free.clone()]), Some(100));
+        assert_eq!(available(&[limited.clone(), limited.clone()]), Some(60));
         assert_eq!(
-            room(&[limited.clone(), free.clone(), server(2, 50, None)]),
+            available(&[limited.clone(), free.clone(), server(2, 50, None)]),
             Some(150)
         );
-        assert_eq!(room(&[server(2, 50, Some(u64::MAX))]), Some(50));
+        assert_eq!(available(&[server(2, 50, Some(u64::MAX))]), Some(50));
         // A server that does not report its memory may have any amount.
-        assert_eq!(room(&[free.clone(), server(0, 100, None)]), None);
-        assert_eq!(room(&[free, server(2, 0, Some(9))]), None);
+        assert_eq!(available(&[free.clone(), server(0, 100, None)]), None);
+        assert_eq!(available(&[free, server(2, 0, Some(9))]), None);
     }
 
     #[test]

@@ -80,8 +80,14 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
     let mut config = config;
     let mut signals = EndSignals::new().context("cannot wait for signals")?;
     let agreement = config.agreement();
-    let member = (config.member, config.barrier.as_deref());
-    let join = Barrier::join(member, &agreement, JOIN_TIME, &config.access);
+    let address = config.barrier.as_deref();
+    let join = Barrier::join(
+        config.position,
+        address,
+        &agreement,
+        JOIN_TIME,
+        &config.access,
+    );
     let (barrier, id) = tokio::select! {
         joined = join => joined?,
         () = signals.next() => bail!("interrupted before the run began"),

@@ -178,7 +178,7 @@ impl Progress {
 }
 
 fn records_hint(config: &Config, activity: Activity, ops_per_sec: f64) -> Option<String> {
-    let records_per_sec = ops_per_sec * f64::from(config.member.clients);
+    let records_per_sec = ops_per_sec * f64::from(config.position.clients);
     let secs = config.spec.records() as f64 / records_per_sec;
     if !config.load || secs <= LOADING_SECS_MAX {
         return None;

@@ -16,7 +16,7 @@ pub(crate) const CPU_FULL: f64 = 0.85;
 const OTHERS_MAX: f64 = 0.2;
 /// A program that uses fewer cores waits for something else than a CPU.
 const IDLE_CORES_MAX: f64 = 0.1;
-/// Threads that take turns under a lock use one core, and a little more while some of them are in system calls.
+/// Threads that share a lock use one core, and a little more while some of them are in system calls.
 const LOCKED_CORES_MAX: f64 = 1.3;
 /// A thread that is busier does most of the work alone.
 const LOCKED_THREAD_MAX: f64 = 0.7;

@@ -10,7 +10,7 @@
 //! A batch is ready when it is full, or when its oldest operation has waited long enough. Operations can still join a ready
 //! batch that waits to be sent. They have no fill time, and their queue time begins when they join.
 //!
-//! An operation that a closed loop prepares while its window is full counts as generated when that window gets room.
+//! An operation that a closed loop prepares while its window is full counts as generated when that window gets a free slot.
 //!
 //! The operations of an open loop are generated at the time of their arrival by the schedule. So their total is the response
 //! time, and their service is the service time.

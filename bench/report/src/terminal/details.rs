@@ -59,7 +59,7 @@ fn latency(summary: &Summary, lines: &mut Lines) {
         let (blocked_us, tardy_us) = offered.waits_us();
         let text = format!(
             "{} operations arrived: {} were answered after the measured window, {} had no response, {} were never sent; a full \
-             batch waited {blocked_us:.0} us for room in --window and {tardy_us:.0} us for the client itself",
+             batch waited {blocked_us:.0} us for a free slot in --window and {tardy_us:.0} us for the client itself",
             grouped(offered.arrived),
             grouped(offered.late),
             grouped(offered.unanswered),
@@ -295,7 +295,7 @@ mod tests {
             "closed loop, window 1\n",
             "3,000 operations arrived",
             "30 were never sent",
-            "2 us for room in --window and 1 us for the client itself",
+            "2 us for a free slot in --window and 1 us for the client itself",
         ] {
             assert!(text.contains(words), "{words}: {text}");
         }

@@ -5,7 +5,7 @@ use super::judgement::{CheckOutcome, Checked, Finding, THROUGHPUT_AND_LATENCY, n
 use crate::text::counted;
 
 const UNTOLD_EVICTIONS: &str = "Not checked: evictions. The store does not count evicted records, so the run notices only \
-                                           those that a get misses; give the store room for all records.";
+                                           those that a get misses; give the store enough memory for all records.";
 const MOVED_KEYS: &str = "Not checked: the store's counts. It moved slots during the run, and the latencies include the redirects; \
                           measure again for the figures of a cluster at rest.";
 const UNANSWERED: &str = "Not checked: the operations that were unanswered when a server went down. The other checks allow \

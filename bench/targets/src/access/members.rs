@@ -44,7 +44,7 @@ impl StoreAccess {
         self.choice.index.load(Ordering::Relaxed)
     }
 
-    /// Whether the operations have gone to several servers in turn, so that none has counted all of them.
+    /// Whether the operations have gone to several servers, one after the other, so that none has counted all of them.
     pub(crate) fn has_changed_host(&self) -> bool {
         self.choice.has_changed.load(Ordering::Relaxed)
     }
@@ -67,7 +67,7 @@ impl StoreAccess {
     }
 
     /// Chooses a server in place of `lost`, unless another connection has done that.
-    /// A store that runs already gets no write, so its servers are only tried in turn.
+    /// A store that runs already gets no write, so its servers are only tried one after the other.
     pub(super) async fn leave<P: StoreProtocol>(
         &self,
         lost: &str,
@@ -105,13 +105,13 @@ impl StoreAccess {
         };
         publish_failure(&faults);
         let mut attempts: Vec<(usize, Instant, _)> = Vec::new();
-        let mut turns = first..;
+        let mut indexes = first..;
         let began = Instant::now();
         let mut ticks = interval(REOPEN_PAUSE);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let found = poll_fn(|context| {
             while ticks.poll_tick(context).is_ready() {
-                let index = turns.next().unwrap_or(first) % hosts.len();
+                let index = indexes.next().unwrap_or(first) % hosts.len();
                 let overlap_time = OVERLAP_TIME_MIN.max(began.elapsed() / 4);
                 let mut open = attempts.iter().filter(|(member, _, _)| *member == index);
                 if open.all(|(_, sent, _)| Instant::now() >= *sent + overlap_time) {

@@ -1,4 +1,4 @@
-//! The operations that wait for their turn on a connection with one command at a time.
+//! The operations that wait on a connection with one command at a time.
 
 use std::collections::VecDeque;
 

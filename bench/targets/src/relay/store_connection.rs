@@ -73,7 +73,7 @@ impl<P: StoreProtocol> StoreConnection<P> {
             return Ok(());
         }
         if let Some(regrouping) = &mut self.regrouping {
-            regrouping.end_window(&mut self.protocol, &mut self.commands)?;
+            regrouping.end_chunk(&mut self.protocol, &mut self.commands)?;
         }
         self.protocol.end_frame(is_last, &mut self.commands);
         Ok(())
@@ -122,21 +122,21 @@ impl<P: StoreProtocol> StoreConnection<P> {
         Some(redirect)
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn is_writable(&self) -> bool {
         self.commands.len() < COMMAND_BYTES
             && self.serial.as_ref().is_none_or(SerialQueue::is_empty)
     }
 
-    /// Sends what the socket takes. Returns whether it took anything, or the connection has got room for requests.
+    /// Sends what the socket takes. Returns whether it took anything, or the connection has become writable.
     pub(super) fn send(&mut self, context: &mut Context<'_>) -> Result<bool, Fault> {
-        let mut has_got_room = false;
+        let mut has_become_writable = false;
         if let Some(serial) = self.serial.as_mut().filter(|it| !it.is_empty()) {
             serial.release(&mut self.protocol, &mut self.commands)?;
-            has_got_room = serial.is_empty();
+            has_become_writable = serial.is_empty();
         }
         let waiting = &self.commands[self.sent..];
         if waiting.is_empty() {
-            return Ok(has_got_room);
+            return Ok(has_become_writable);
         }
         let count = self
             .protocol

@@ -260,9 +260,7 @@ fn gets_are_joined_across_the_puts_of_other_keys() {
     for operation in [get_nut, put_nut, get_fig, delete_nut, get_nut, put_fig] {
         assert!(!regrouping.add(operation).unwrap());
     }
-    regrouping
-        .end_window(&mut memcached, &mut commands)
-        .unwrap();
+    regrouping.end_chunk(&mut memcached, &mut commands).unwrap();
     memcached.end_frame(true, &mut commands);
     assert_eq!(
         String::from_utf8_lossy(&commands).replace("\r\n", " "),

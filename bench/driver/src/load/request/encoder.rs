@@ -75,10 +75,10 @@ impl Encoder {
             return 0;
         }
         let worker = Rc::clone(&self.worker);
-        let room = &mut *worker.keys.borrow_mut();
+        let formatted = &mut *worker.keys.borrow_mut();
         let first = range.start;
         with_best_instructions!({
-            let keys = Self::format_keys(memory, range, room);
+            let keys = Self::format_keys(memory, range, formatted);
             let mut written = 0;
             while let [key, ..] = &keys[written..] {
                 let index = first + written;
@@ -106,7 +106,7 @@ impl Encoder {
     fn format_keys<'k>(
         memory: &mut RequestMemory,
         range: Range<usize>,
-        room: &'k mut FormattedKeys,
+        formatted: &'k mut FormattedKeys,
     ) -> &'k [FormattedKey] {
         let steps = &memory.steps[range.clone()];
         let partition = steps[0].partition();
@@ -114,7 +114,7 @@ impl Encoder {
         let shared = steps
             .iter()
             .take_while(|step| step.partition() == partition && !step.is(StepKind::Scan));
-        let keys = room.format(
+        let keys = formatted.format(
             steps[..shared.count().max(1)]
                 .iter()
                 .map(|step| step.record()),
@@ -215,11 +215,11 @@ impl Encoder {
         let epoch = self.epoch(step.partition());
         let stamp = self.next_stamp(kind);
         let value_bytes = self.worker.value_bytes(step.record(), stamp);
-        let Some(room) = frame.put(step.partition(), epoch, wire_key(key), value_bytes) else {
+        let Some(unfilled) = frame.put(step.partition(), epoch, wire_key(key), value_bytes) else {
             return false;
         };
         let format = self.worker.spec.value_format();
-        format.write(memory.key_hashes[index], stamp, room);
+        format.write(memory.key_hashes[index], stamp, unfilled);
         self.worker.wrote(key.as_bytes().len() + value_bytes);
         if self.rewritten.is_none() {
             self.step_sent(memory, index, kind, stamp.sequence);
@@ -251,12 +251,12 @@ impl Encoder {
             key,
             value_bytes,
         };
-        let room = match (kind, &state.lifetime) {
+        let unfilled = match (kind, &state.lifetime) {
             (StepKind::Increment, _) => target.write_head(frame, &state.increment),
             (StepKind::Load, _) if !has_value => {
-                let mut room = frame.put(partition, epoch, wire_key(key), 1);
-                room.iter_mut().for_each(|counter| counter.fill(b'0'));
-                room
+                let mut unfilled = frame.put(partition, epoch, wire_key(key), 1);
+                unfilled.iter_mut().for_each(|counter| counter.fill(b'0'));
+                unfilled
             }
             (StepKind::VersionedGet | StepKind::ConditionalPut, _) | (_, None) => {
                 let update = match kind {
@@ -272,11 +272,13 @@ impl Encoder {
             }
             (_, Some(lifetime)) => target.write_head(frame, &lifetime.put_head),
         };
-        let Some(room) = room else { return false };
-        self.worker.wrote(key.as_bytes().len() + room.len());
+        let Some(unfilled) = unfilled else {
+            return false;
+        };
+        self.worker.wrote(key.as_bytes().len() + unfilled.len());
         if let Some(stamp) = stamp {
             let format = self.worker.spec.value_format();
-            format.write(memory.key_hashes[index], stamp, room);
+            format.write(memory.key_hashes[index], stamp, unfilled);
         }
         if self.rewritten.is_none() {
             state.audit.borrow_mut().sent += u64::from(kind == StepKind::Increment);
@@ -427,7 +429,7 @@ struct UpdateTarget<'k> {
 }
 
 impl UpdateTarget<'_> {
-    /// Adds an update that begins with `head`. Returns the room for its value, if it fits the frame.
+    /// Adds an update that begins with `head`. Returns the bytes to fill with its value, if it fits the frame.
     #[inline(always)]
     fn write_head<'a>(
         &self,
@@ -435,8 +437,8 @@ impl UpdateTarget<'_> {
         head: &[u8],
     ) -> Option<&'a mut [u8]> {
         let bytes = head.len() + self.value_bytes;
-        let room = frame.update(self.partition, self.epoch, wire_key(self.key), bytes)?;
-        let (start, value) = room.split_at_mut(head.len());
+        let body = frame.update(self.partition, self.epoch, wire_key(self.key), bytes)?;
+        let (start, value) = body.split_at_mut(head.len());
         start.copy_from_slice(head);
         Some(value)
     }

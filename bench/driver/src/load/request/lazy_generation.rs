@@ -1,4 +1,4 @@
-//! A request whose operations are drawn when its turn to be written has come: what waits takes no memory, and what is
+//! A request whose operations are drawn just before it is written: what waits takes no memory, and what is
 //! written was just drawn, so it is in the cache.
 //!
 //! What is drawn follows from the seed, and with the chooser `latest` from what is acknowledged by then. So operations count

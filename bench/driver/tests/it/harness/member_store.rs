@@ -76,9 +76,9 @@ impl MemberStore {
     fn serve(&self, member: usize, mut stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let mut input = Vec::new();
-        let mut room = vec![0; 64 << 10];
-        while let count @ 1.. = stream.read(&mut room)? {
-            input.extend_from_slice(&room[..count]);
+        let mut buffer = vec![0; 64 << 10];
+        while let count @ 1.. = stream.read(&mut buffer)? {
+            input.extend_from_slice(&buffer[..count]);
             while let Some(command) = take_command(&mut input) {
                 let reply = self.reply(member, &command)?;
                 let is_late = self.deposed == Deposed::ReadsItsCopyLate

@@ -123,9 +123,9 @@ impl UnfinishedStore {
         let number = self.connections.fetch_add(1, Ordering::Relaxed) + 1;
         let hangs_up_after_error = self.has(Flaw::HangsUpAfterError) && number.is_multiple_of(2);
         let mut input = Vec::new();
-        let mut room = vec![0; 64 << 10];
-        while let count @ 1.. = stream.read(&mut room)? {
-            input.extend_from_slice(&room[..count]);
+        let mut buffer = vec![0; 64 << 10];
+        while let count @ 1.. = stream.read(&mut buffer)? {
+            input.extend_from_slice(&buffer[..count]);
             let mut commands: Vec<Command> =
                 std::iter::from_fn(|| take_command(&mut input)).collect();
             self.pipeline_max
@@ -152,7 +152,7 @@ impl UnfinishedStore {
             stream.write_all(&replies.concat())?;
             let has_error = replies.iter().any(|reply| reply.starts_with(b"-ERR"));
             if self.has(Flaw::ClosesAfterEachReply) || (hangs_up_after_error && has_error) {
-                return stream.read(&mut room).map(drop);
+                return stream.read(&mut buffer).map(drop);
             }
             let has_remainder = !replies.is_empty() && !input.is_empty();
             if self.has(Flaw::DropsRemainder) && has_remainder {

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::http::Response;
 use crate::store::Fault;
 
-/// How to make room in a database.
+/// How to free space in a database.
 pub(super) const COMPACTION: &str =
     "`etcdctl compact REVISION`, `etcdctl defrag` and `etcdctl alarm disarm`";
 const LOGIN: &str = "give user and password as etcd://USER:PASSWORD@HOST:PORT";

@@ -132,10 +132,10 @@ pub(super) fn put_word<'a>(word: impl Into<Key<'a>>, commands: &mut Vec<u8>) {
 fn put_short_word(padded: u64, bytes: usize, commands: &mut Vec<u8>) {
     let start = commands.len();
     commands.extend_from_slice(b"$0\r\n\0\0\0\0\0\0\0\0\0\0");
-    let room = &mut commands[start..];
-    room[1] = b'0' + bytes as u8;
-    room[4..12].copy_from_slice(&padded.to_le_bytes());
-    room[4 + bytes..][..2].copy_from_slice(b"\r\n");
+    let argument = &mut commands[start..];
+    argument[1] = b'0' + bytes as u8;
+    argument[4..12].copy_from_slice(&padded.to_le_bytes());
+    argument[4 + bytes..][..2].copy_from_slice(b"\r\n");
     commands.truncate(start + 4 + bytes + 2);
 }
 
