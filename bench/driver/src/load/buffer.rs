@@ -29,7 +29,7 @@ pub(crate) struct Buffer {
 
 /// Why a task asks for no more operations for now.
 pub(crate) enum FillOutcome {
-    /// This server's buffer is full.
+    /// This destination's buffer is full.
     Full(usize),
     /// The buffer stays empty: the next request draws its operations when it is written.
     Lazy,
@@ -83,7 +83,7 @@ impl Buffer {
     }
 }
 
-/// Puts steps into their servers' buffers until one is full or there are no more.
+/// Puts steps into their destinations' buffers until one is full or there are no more.
 pub(crate) fn ask_all(
     worker: &Worker,
     buffers: &mut [Buffer],
@@ -91,9 +91,9 @@ pub(crate) fn ask_all(
     steps: impl Iterator<Item = (StepKind, u64)>,
 ) -> FillOutcome {
     for (kind, record) in steps {
-        let (server, is_full) = ask_one(worker, buffers, full_steps, kind, record);
+        let (destination, is_full) = ask_one(worker, buffers, full_steps, kind, record);
         if is_full {
-            return FillOutcome::Full(server);
+            return FillOutcome::Full(destination);
         }
     }
     FillOutcome::Ended

@@ -1,4 +1,4 @@
-//! A task's way to one server: its window of unanswered requests.
+//! A task's way to one destination: its window of unanswered requests.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -10,11 +10,11 @@ use crate::clock;
 use crate::load::inflight_budget::InflightBudget;
 use crate::load::send_spacing::SendSpacing;
 
-/// How many of a task's requests to a server are unanswered, and who waits for there to be fewer.
+/// How many of a task's requests to a destination are unanswered, and who waits for there to be fewer.
 #[derive(Debug)]
 pub(crate) struct InflightWindow {
-    /// The server's index.
-    pub(crate) server: usize,
+    /// A server's index, or in a cluster that of a partition's reads or writes.
+    pub(crate) destination: usize,
     /// The worker's connection that the inflight uses.
     pub(crate) link: usize,
     unanswered: Cell<usize>,
@@ -31,13 +31,13 @@ pub(crate) struct InflightWindow {
 
 impl InflightWindow {
     pub(super) fn new(
-        server: usize,
+        destination: usize,
         link: usize,
         budget: Option<Rc<InflightBudget>>,
         spacing: Option<SendSpacing>,
     ) -> Self {
         Self {
-            server,
+            destination,
             link,
             unanswered: Cell::new(0),
             unblocked_at: Cell::new(clock::now()),

@@ -274,8 +274,10 @@ impl PipelinedRequest for Request {
             (Err(lost), _) if is_of_cluster => self.unsettled(&lost),
             (Err(lost), _) => {
                 let unknown = self.give_up(lost.sent);
-                let InflightWindow { server, link, .. } = *self.inflight;
-                self.worker.lost(server, link, &unknown, &lost.cause);
+                let InflightWindow {
+                    destination, link, ..
+                } = *self.inflight;
+                self.worker.lost(destination, link, &unknown, &lost.cause);
             }
         }
         match self.submit.take() {

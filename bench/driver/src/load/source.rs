@@ -40,7 +40,7 @@ pub(crate) enum Source {
     /// The same for counters, with the step that resets or reads each.
     Counters(StepKind, Rc<RefCell<LoadOrder>>),
     /// The task's own stream; endless.
-    Run(Rc<RefCell<Run>>),
+    Run(Rc<RefCell<TaskStream>>),
     /// Gets of this kind, of records that the worker's tasks divide among them; ends.
     Gets(StepKind, Rc<RefCell<IntoIter<u64>>>),
     /// Gets and puts outside the workload, for the closing part or the calibration of a load. Their number is fixed.
@@ -87,7 +87,7 @@ impl Source {
             task,
             phase: Phase::WarmUp,
         };
-        Self::Run(Rc::new(RefCell::new(Run {
+        Self::Run(Rc::new(RefCell::new(TaskStream {
             identity,
             stream: Stream::new(&worker.spec, identity),
             drawn: [Step::default(); DRAWN_AHEAD],
@@ -164,7 +164,7 @@ impl Source {
 }
 
 /// A task's own stream.
-pub(crate) struct Run {
+pub(crate) struct TaskStream {
     identity: Identity,
     stream: Stream,
     /// What a closed loop has drawn, of which so many were asked for. What the warm-up leaves here is asked for in
@@ -175,7 +175,7 @@ pub(crate) struct Run {
     key_bytes: [u8; DRAWN_AHEAD],
 }
 
-impl Run {
+impl TaskStream {
     /// The measured window's stream takes the warm-up's place, once it has begun.
     pub(crate) fn enter_window(&mut self, worker: &Worker) {
         if self.identity.phase == Phase::WarmUp && worker.stage() != Stage::WarmUp {
@@ -202,13 +202,13 @@ impl Run {
             } else {
                 ahead.iter().enumerate().find_map(|(at, &step)| {
                     let key_bytes = self.key_bytes[self.asked + at].into();
-                    let (server, is_full) = ask(worker, buffers, full_steps, step, key_bytes);
-                    is_full.then_some((at, server))
+                    let (destination, is_full) = ask(worker, buffers, full_steps, step, key_bytes);
+                    is_full.then_some((at, destination))
                 })
             };
-            if let Some((at, server)) = full {
+            if let Some((at, destination)) = full {
                 self.asked += at + 1;
-                return FillOutcome::Full(server);
+                return FillOutcome::Full(destination);
             }
             operations_max -= ahead.len();
             if operations_max == 0 {
@@ -297,12 +297,12 @@ impl Run {
         {
             operations_max -= 1;
             let Operation { kind, record } = self.stream.next(&mut inserts);
-            let (server, is_full) = ask_one(worker, buffers, full_steps, kind.into(), record);
+            let (destination, is_full) = ask_one(worker, buffers, full_steps, kind.into(), record);
             // A read-modify-write is two steps.
-            let buffer = &mut buffers[server];
+            let buffer = &mut buffers[destination];
             buffer.intended.resize(buffer.steps.len(), intended);
             if is_full {
-                return FillOutcome::Full(server);
+                return FillOutcome::Full(destination);
             }
         }
         match open.is_over() && buffers.iter().all(|buffer| buffer.steps.is_empty()) {

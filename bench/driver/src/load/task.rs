@@ -48,6 +48,7 @@ pub(crate) struct Task {
     source: Source,
     pacing: Pacing,
     extent: Extent,
+    /// One for each destination: a server, or in a cluster the reads or the writes of a partition.
     buffers: Vec<Buffer>,
     /// Most unanswered requests to each destination.
     window: usize,
@@ -165,8 +166,10 @@ impl Task {
             }
             match filled {
                 // Unlike `send_full`, this leaves the partition's writes in their buffer: they need only one group in a wave.
-                FillOutcome::Full(server) if self.wave.is_some() => self.send(server, to).await,
-                FillOutcome::Full(server) => self.send_full(server, to).await,
+                FillOutcome::Full(destination) if self.wave.is_some() => {
+                    self.send(destination, to).await
+                }
+                FillOutcome::Full(destination) => self.send_full(destination, to).await,
                 FillOutcome::Lazy => self.send_lazy(to).await,
                 FillOutcome::AllDue => self.idle(to).await,
                 FillOutcome::Limited => self.send_partial(to).await,
@@ -176,10 +179,10 @@ impl Task {
                 break;
             }
         }
-        for server in 0..self.buffers.len() {
+        for destination in 0..self.buffers.len() {
             // What the load or the extent has left.
-            if !self.buffers[server].steps.is_empty() {
-                self.send(server, clock::now()).await;
+            if !self.buffers[destination].steps.is_empty() {
+                self.send(destination, clock::now()).await;
             }
         }
         self.send_wave();
@@ -189,7 +192,7 @@ impl Task {
         }
     }
 
-    /// Asks for operations that are due at `now` until a server's buffer is full.
+    /// Asks for operations that are due at `now` until a buffer is full.
     fn fill(&mut self, now: Instant) -> FillOutcome {
         let worker = Rc::clone(&self.worker);
         if let Some(ramp) = &mut self.ramp {
@@ -277,8 +280,8 @@ impl Task {
         let overdue =
             |buffer: &Buffer| !buffer.steps.is_empty() && open.is_overdue(first(buffer), now);
         let ready = |buffer: &Buffer| overdue(buffer) && buffer.inflight.has_slot(window);
-        if let Some(server) = self.buffers.iter().position(ready) {
-            return self.send(server, now).await;
+        if let Some(destination) = self.buffers.iter().position(ready) {
+            return self.send(destination, now).await;
         }
         let waiting = self.buffers.iter().filter(|buffer| !overdue(buffer));
         let firsts = waiting.filter_map(first);
@@ -330,7 +333,7 @@ impl Task {
     }
 
     /// The budget is used up at `now`, so no buffer can grow: sends those whose windows have a free slot, and waits for a request's
-    /// end. The other buffers grow while their servers answer. So do all buffers, until their wave is due.
+    /// end. The other buffers grow while their requests are answered. So do all buffers, until their wave is due.
     async fn send_partial(&mut self, now: Instant) {
         if let (Some(wave), Some(budget)) = (&mut self.wave, &self.budget) {
             let buffered = self.buffers.iter().map(|it| it.steps.len()).sum();
@@ -340,10 +343,10 @@ impl Task {
                 return;
             }
         }
-        for server in 0..self.buffers.len() {
-            let buffer = &self.buffers[server];
+        for destination in 0..self.buffers.len() {
+            let buffer = &self.buffers[destination];
             if !buffer.steps.is_empty() && buffer.inflight.has_slot(self.window) {
-                self.send(server, now).await;
+                self.send(destination, now).await;
             }
         }
         self.send_wave();
@@ -356,8 +359,8 @@ impl Task {
 
     /// Sends a buffer that is full at `full`. In a closed loop, which has no longest wait, what was asked for beside it
     /// goes along: else rare writes would fill their buffers for seconds.
-    async fn send_full(&mut self, server: usize, full: Instant) {
-        self.send(server, full).await;
+    async fn send_full(&mut self, destination: usize, full: Instant) {
+        self.send(destination, full).await;
         if self.window > 1 && matches!(self.pacing, Pacing::Open(_)) {
             self.unyielded_steps += self.full_steps;
             if self.unyielded_steps >= YIELD_STEPS {
@@ -365,19 +368,19 @@ impl Task {
                 tokio::task::yield_now().await;
             }
         }
-        if let (Pacing::Closed, Some(beside)) = (&self.pacing, self.links.beside(server))
+        if let (Pacing::Closed, Some(beside)) = (&self.pacing, self.links.beside(destination))
             && !self.buffers[beside].steps.is_empty()
         {
             self.send(beside, full).await;
         }
     }
 
-    /// Sends a buffer, in a closed loop full at `full`, once its server's window has a free slot.
-    async fn send(&mut self, server: usize, full: Instant) {
-        if let Some((inflight, ready)) = self.take_slot(server, full).await {
-            let steps = self.buffers[server].steps.len();
+    /// Sends a buffer, in a closed loop full at `full`, once its window has a free slot.
+    async fn send(&mut self, destination: usize, full: Instant) {
+        if let Some((inflight, ready)) = self.take_slot(destination, full).await {
+            let steps = self.buffers[destination].steps.len();
             let link = inflight.link;
-            let request = self.request(server, inflight, ready);
+            let request = self.request(destination, inflight, ready);
             self.submit(link, request, steps).await;
         }
     }
@@ -397,14 +400,14 @@ impl Task {
         }
     }
 
-    /// Waits for a slot in a server's window, and takes it. `None` if it comes too late, or the worker stops.
+    /// Waits for a slot in a destination's window, and takes it. `None` if it comes too late, or the worker stops.
     /// Also returns when the request was ready: in a closed loop at `full`, unless it was generated ahead.
     async fn take_slot(
         &mut self,
-        server: usize,
+        destination: usize,
         full: Instant,
     ) -> Option<(Rc<InflightWindow>, Instant)> {
-        let inflight = Rc::clone(&self.buffers[server].inflight);
+        let inflight = Rc::clone(&self.buffers[destination].inflight);
         let must_wait = !inflight.has_slot(self.window);
         if must_wait {
             // The window may be full of requests that wait for their wave.
@@ -413,15 +416,15 @@ impl Task {
         if !self.in_time(inflight.wait_for_slot(self.window)).await || self.worker.is_stopping() {
             return None;
         }
-        // Meanwhile those for other servers waited as well.
+        // Meanwhile those for other destinations waited as well.
         self.unblocked_at = self.unblocked_at.max(inflight.unblocked_at());
-        let is_ahead = self.buffers[server].ahead > 0 || self.is_lazy && must_wait;
+        let is_ahead = self.buffers[destination].ahead > 0 || self.is_lazy && must_wait;
         let ready = match (&self.pacing, inflight.freed()) {
-            (Pacing::Open(open), _) => self.ready(open, server),
+            (Pacing::Open(open), _) => self.ready(open, destination),
             (Pacing::Closed, Some(freed)) if is_ahead => full.max(freed),
             (Pacing::Closed, _) => full,
         };
-        self.buffers[server].start_ahead(&self.worker);
+        self.buffers[destination].start_ahead(&self.worker);
         inflight.enter();
         Some((inflight, ready))
     }
@@ -453,13 +456,18 @@ impl Task {
         }
     }
 
-    /// A request of what is in a server's buffer.
-    fn request(&mut self, server: usize, inflight: Rc<InflightWindow>, ready: Instant) -> Request {
+    /// A request of what is in a destination's buffer.
+    fn request(
+        &mut self,
+        destination: usize,
+        inflight: Rc<InflightWindow>,
+        ready: Instant,
+    ) -> Request {
         let schedule_begin = match &self.pacing {
             Pacing::Closed => None,
             Pacing::Open(open) => Some(open.begin()),
         };
-        let buffer = &mut self.buffers[server];
+        let buffer = &mut self.buffers[destination];
         let mut memory = self.worker.spare.borrow_mut().pop().unwrap_or_default();
         if self.budget.is_some() {
             memory.charged = buffer.steps.iter().filter(|it| it.is_operation()).count();
@@ -481,8 +489,8 @@ impl Task {
     }
 
     /// When an open loop's buffer was ready; notes whom its operations have waited for since.
-    fn ready(&self, open: &Open, server: usize) -> Instant {
-        let buffer = &self.buffers[server];
+    fn ready(&self, open: &Open, destination: usize) -> Instant {
+        let buffer = &self.buffers[destination];
         let last = buffer.intended.last().copied();
         let is_spent = self.budget.as_ref().is_some_and(|it| it.free() == 0);
         let is_spent = is_spent || self.extent.left(clock::now()) == 0;

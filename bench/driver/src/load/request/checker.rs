@@ -61,7 +61,7 @@ impl Checker {
         Self {
             worker,
             sending,
-            server: inflight.server,
+            server: inflight.destination,
             link: inflight.link,
             follow_up: FollowUp::None,
             gain: StatsDelta::default(),

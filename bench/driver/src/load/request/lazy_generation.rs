@@ -10,12 +10,12 @@ use std::time::Instant;
 
 use crate::clock;
 use crate::load::memory::RequestMemory;
-use crate::load::source::Run;
+use crate::load::source::TaskStream;
 use crate::load::worker::Worker;
 
 /// What a request's operations are drawn from when it is written.
 pub(crate) struct LazyGeneration {
-    pub(crate) run: Rc<RefCell<Run>>,
+    pub(crate) run: Rc<RefCell<TaskStream>>,
     /// Steps that make it full.
     pub(crate) full_steps: usize,
 }
