@@ -2,7 +2,7 @@
 //! other records are no numbers.
 
 /// The most counters of a workload. Their keys have at most eight bytes.
-pub const COUNTERS_MAX: u64 = 10_000_000;
+pub(crate) const COUNTERS_MAX: u64 = 10_000_000;
 /// The record of counter 0. Inserts never reach it.
 pub const FIRST_RECORD: u64 = 1 << 47;
 /// The first byte of a counter's key, after the workload's prefix.

@@ -63,7 +63,7 @@ impl RankDistribution {
     }
 
     /// The probability of the ranks `0..end` together; `end` is at most n.
-    pub fn share_below(&self, end: u64) -> f64 {
+    pub(crate) fn share_below(&self, end: u64) -> f64 {
         match *self {
             Self::Gray { theta, eta, n, .. } if end > 2 => {
                 let power = 1.0 - theta;

@@ -56,7 +56,7 @@ pub(crate) fn ycsb(number: u64) -> u64 {
 /// Up to 16 bytes as two words that contain every byte at least once. Bytes after the 16th are not read. The caller must add
 /// the length to the hash.
 #[inline]
-pub(crate) fn short(bytes: &[u8]) -> (u64, u64) {
+fn short(bytes: &[u8]) -> (u64, u64) {
     if let (Some(first), Some(last)) = (bytes.first_chunk::<8>(), bytes.last_chunk::<8>()) {
         (u64::from_le_bytes(*first), u64::from_le_bytes(*last))
     } else if let (Some(first), Some(last)) = (bytes.first_chunk::<4>(), bytes.last_chunk::<4>()) {

@@ -49,27 +49,6 @@ pub fn hash(key: &[u8]) -> u64 {
     hash::key(key)
 }
 
-/// The key of `record` in the form of [`KeyBuf::short_word`], without a buffer; `None` if the key may be too long.
-#[inline(always)]
-pub fn short_word(style: KeyStyle, record: u64) -> Option<NonZeroU64> {
-    match style {
-        KeyStyle::Decimal if record < EIGHT_DIGITS => NonZeroU64::new(decimal(record)),
-        _ => None,
-    }
-}
-
-/// The length in bytes of a key in the form of one word.
-#[inline(always)]
-pub fn short_bytes(word: NonZeroU64) -> usize {
-    word.ilog2() as usize / 8 + 1
-}
-
-/// The result of [`hash`] for a key in the form of one word.
-#[inline(always)]
-pub fn short_hash(word: NonZeroU64) -> u64 {
-    hash::short_key(word.get(), short_bytes(word))
-}
-
 /// One more than the greatest number of eight digits.
 const EIGHT_DIGITS: u64 = 100_000_000;
 
@@ -191,12 +170,6 @@ impl KeyBuf {
         (self.key_bytes <= 8).then_some(u64::from_le_bytes(*word))
     }
 
-    /// Sets the key from a result of [`short_word`](Self::short_word), which is faster than from its record.
-    #[inline(always)]
-    pub fn set_short(&mut self, word: NonZeroU64) {
-        self.key_bytes = write_word(word.get(), &mut self.bytes);
-    }
-
     /// The key; 1 to [`KEY_BYTES_MAX`] bytes.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
@@ -225,7 +198,7 @@ impl KeyBuf {
 pub struct KeyFormat {
     pub(crate) style: KeyStyle,
     prefix: Option<KeyPrefix>,
-    /// The records below this one have a [`short_word`]. One comparison covers style, prefix and length.
+    /// The records below this one have a [`short_word`](Self::short_word). One comparison covers style, prefix and length.
     short_records: u64,
 }
 
@@ -251,7 +224,7 @@ impl KeyFormat {
         self.prefix().map_or(0, str::len) + KEY_BYTES_MAX
     }
 
-    /// As [`short_word`]; always `None` with a prefix.
+    /// The key of `record` as one word, padded with zeros; `None` if the key may be too long, and always with a prefix.
     #[inline(always)]
     pub fn short_word(&self, record: u64) -> Option<NonZeroU64> {
         match self.short_records {
@@ -303,12 +276,6 @@ impl RecordKey {
         }
     }
 
-    /// Sets the key from a result of [`KeyFormat::short_word`], which is faster than from its record.
-    #[inline(always)]
-    pub fn set_short(&mut self, word: NonZeroU64) {
-        self.head.set_short(word);
-    }
-
     /// The key; 1 to [`KeyFormat::key_bytes_max`] bytes.
     #[inline(always)]
     pub fn as_bytes(&self) -> &[u8] {
@@ -321,7 +288,7 @@ impl RecordKey {
 
     /// The key padded with zeros, and its length in bytes, if that is at most eight.
     #[inline(always)]
-    pub fn short(&self) -> Option<(&[u8; 8], usize)> {
+    fn short(&self) -> Option<(&[u8; 8], usize)> {
         let (head, key_bytes) = self.head.padded();
         (key_bytes <= 8).then_some((head.first_chunk()?, key_bytes))
     }

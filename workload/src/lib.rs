@@ -21,22 +21,24 @@
 //!   the lengths of scans. Increments change [`counters`]. A [`ValueFormat`] can make values printable.
 //! - Comparison of runs: [`expected`] computes the share of operations for each part of the keys. [`mod@fingerprint`] tells
 //!   whether two runs have the same workload.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 mod alias;
-pub mod chooser;
+mod chooser;
 pub mod counters;
 pub mod distribution;
-pub mod error;
+mod error;
 pub mod expected;
 pub mod fingerprint;
 mod formatted_keys;
 mod hash;
 pub mod history;
-pub mod inserts;
+mod inserts;
 pub mod key_prefix;
 pub mod keys;
-pub mod load;
-pub mod mix;
+mod load;
+mod mix;
 pub mod permutation;
 pub mod presence;
 pub mod random;
@@ -44,13 +46,13 @@ pub mod scans;
 pub mod sizes;
 pub mod skew;
 pub mod spec;
-pub mod stale_reads;
-pub mod stream;
+mod stale_reads;
+mod stream;
 mod value_format;
 pub mod values;
 pub mod watchlist;
 mod word_table;
-pub mod worker_position;
+mod worker_position;
 pub mod zipf;
 
 pub use chooser::ChooserName;

@@ -69,9 +69,9 @@ pub struct WrongMix {
     /// The kind with the largest deviation.
     pub kind: Kind,
     /// Its share, 0 to 1.
-    pub observed: f64,
+    observed: f64,
     /// The share in the mix.
-    pub wanted: f64,
+    wanted: f64,
 }
 
 impl Mix {

@@ -24,7 +24,7 @@ impl Random {
 
     /// The next word; all 64 bits are random.
     #[inline]
-    pub fn word(&mut self) -> u64 {
+    pub(crate) fn word(&mut self) -> u64 {
         self.0.next_u64()
     }
 

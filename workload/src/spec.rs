@@ -204,11 +204,6 @@ impl Spec {
         &self.mix
     }
 
-    /// The distribution by which records are chosen.
-    pub fn chooser(&self) -> ChooserName {
-        self.chooser
-    }
-
     /// Skew of `zipf`, `ycsb` and `latest`.
     pub fn theta(&self) -> f64 {
         self.options.theta

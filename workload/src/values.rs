@@ -25,7 +25,7 @@ use thiserror::Error;
 use crate::hash::{self, GOLDEN, fold};
 
 /// The header's length in bytes. Shorter values have none.
-pub const HEADER_BYTES: usize = 16;
+pub(crate) const HEADER_BYTES: usize = 16;
 /// The checksum in the header.
 const CHECKSUM_BYTES: usize = 6;
 /// The part of the header that the checksum covers.

@@ -77,12 +77,12 @@ impl Zipf {
     }
 
     /// The distribution that is sampled.
-    pub fn law(&self) -> &RankDistribution {
+    pub(crate) fn law(&self) -> &RankDistribution {
         &self.law
     }
 
     /// The number of ranks.
-    pub fn ranks(&self) -> u64 {
+    pub(crate) fn ranks(&self) -> u64 {
         self.bins.last().map_or(0, |bin| bin.first + bin.width)
     }
 

@@ -19,6 +19,8 @@
 //!     -> source (generates operations) -> buffer -> worker (state that these share) -> cluster_stats, worker_stats
 //!     -> report (messages to the main thread), memory, server_registry, step
 //! ```
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 mod client_barrier;
 mod clock;

@@ -12,6 +12,8 @@
 //! ```
 //!
 //! The program code of each folder uses only the folders below it.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 #![forbid(unsafe_code)]
 #![allow(
     missing_docs,

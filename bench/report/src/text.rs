@@ -29,7 +29,7 @@ pub fn millis_text(millis: f64) -> String {
 }
 
 /// A part of a whole as a percentage, at most 100 %: the kernel's counters can exceed the whole by a little.
-pub fn percent(part: f64) -> String {
+pub(crate) fn percent(part: f64) -> String {
     format!("{:.0} %", 100.0 * part.min(1.0))
 }
 

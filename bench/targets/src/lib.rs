@@ -19,11 +19,12 @@
 //!   `text` has what their protocols share, and `traffic` counts their bytes.
 //!
 //! A relay runs in the task of the driver's connection, behind a `pipe` in memory. So the driver's checks of its own load include it.
-
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 #![forbid(unsafe_code)]
 
 mod access;
-pub mod address;
+mod address;
 mod contract;
 mod control_frames;
 mod endpoint;
@@ -39,7 +40,7 @@ mod session;
 mod single_commands;
 mod store;
 mod stores;
-pub mod target;
+mod target;
 mod text;
 pub mod traffic;
 mod update;

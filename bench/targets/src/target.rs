@@ -103,7 +103,7 @@ impl Target {
 
     /// The options, with commas between.
     #[must_use]
-    pub fn options(&self) -> String {
+    fn options(&self) -> String {
         self.options.clone()
     }
 

@@ -2,6 +2,8 @@
 //!
 //! The programs are built for the oldest processors of their architecture. On x86-64, [`with_best_instructions`] compiles its loop
 //! a second time with AVX2, BMI and LZCNT, and chooses at run time. The m510 has these. Nothing uses AVX-512, which it lacks.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 /// Evaluates an expression as the body of a closure. Only code that is inlined into it gets the newer instructions.
 ///

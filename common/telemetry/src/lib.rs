@@ -12,6 +12,8 @@
 //! - [`csv_table`] writes and reads such a file.
 //! - [`container`] reads the limits that a container sets.
 //! - [`metrics`] serves a program's metrics to Prometheus.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 #![forbid(unsafe_code)]
 
 pub mod container;
@@ -23,7 +25,7 @@ mod listeners;
 pub mod metrics;
 mod proc_files;
 mod process_tree;
-pub mod resource_series;
+mod resource_series;
 mod shaping;
 mod thread_log;
 mod thread_times;

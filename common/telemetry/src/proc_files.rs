@@ -15,10 +15,10 @@ use procfs_core::{ExplicitSystemInfo, FromBufReadSI, FromRead, KernelStats};
 /// The traffic of a network interface since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Traffic {
-    pub received_bytes: u64,
-    pub received_packets: u64,
-    pub sent_bytes: u64,
-    pub sent_packets: u64,
+    pub(crate) received_bytes: u64,
+    pub(crate) received_packets: u64,
+    pub(crate) sent_bytes: u64,
+    pub(crate) sent_packets: u64,
 }
 
 impl Traffic {

@@ -206,7 +206,7 @@ impl Series {
 
     /// The number of the machine's cores.
     #[must_use]
-    pub fn cores(&self) -> usize {
+    fn cores(&self) -> usize {
         let of_cores = self.columns.iter().filter(|name| name.starts_with("core_"));
         of_cores.count() / CORE_COLUMNS.len()
     }

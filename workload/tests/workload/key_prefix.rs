@@ -31,8 +31,9 @@ fn a_key_is_its_prefix_and_the_plain_key_at_every_length() {
                     (&*whole, keys::hash(&whole))
                 );
                 assert!(whole.len() <= format.key_bytes_max() && !format.is_foreign(&whole));
-                let word = keys::short_word(style, record).filter(|_| prefix.is_empty());
-                assert_eq!(format.short_word(record), word);
+                let is_short =
+                    prefix.is_empty() && style == KeyStyle::Decimal && record < 100_000_000;
+                assert_eq!(format.short_word(record).is_some(), is_short);
             }
         }
     }

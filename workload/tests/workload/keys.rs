@@ -1,5 +1,5 @@
-use batchkv_workload::keys::{self, KEY_BYTES_MAX};
-use batchkv_workload::{KeyBuf, KeyStyle};
+use batchkv_workload::keys::KEY_BYTES_MAX;
+use batchkv_workload::{KeyBuf, KeyFormat, KeyStyle};
 use proptest::prelude::{any, proptest};
 use proptest::{prop_assert, prop_assert_eq};
 
@@ -58,10 +58,8 @@ fn a_buffers_hash_is_its_bytes_hash() {
                 batchkv_workload::keys::hash(key.as_bytes()),
                 "{record}"
             );
-            if let Some(word) = keys::short_word(style, record) {
+            if let Some(word) = KeyFormat::new(style, None).short_word(record) {
                 assert_eq!(Some(word.get()), key.short_word());
-                assert_eq!(keys::short_bytes(word), key.as_bytes().len());
-                assert_eq!(keys::short_hash(word), key.hash());
             }
         }
     }

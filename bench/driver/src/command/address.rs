@@ -6,7 +6,7 @@ use batchkv_protocol::limits::SERVERS_MAX;
 
 /// `host:port` of each server, by its index.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Hosts(pub(crate) Vec<String>);
+pub(super) struct Hosts(pub(crate) Vec<String>);
 
 /// Which of a run's clients one is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl fmt::Display for ClientPosition {
 ///
 /// # Errors
 /// When one is not `HOST:PORT`, or occurs twice.
-pub(crate) fn hosts(typed: &str) -> Result<Hosts, String> {
+pub(super) fn hosts(typed: &str) -> Result<Hosts, String> {
     if typed.contains("://") {
         return Err("allowed are HOST:PORT, separated by commas; a URL belongs to --target".into());
     }
@@ -64,7 +64,7 @@ pub(crate) fn hosts(typed: &str) -> Result<Hosts, String> {
 ///
 /// # Errors
 /// When it is not `HOST:PORT`.
-pub(crate) fn address(typed: &str) -> Result<String, String> {
+pub(super) fn address(typed: &str) -> Result<String, String> {
     match is_address(typed) {
         true => Ok(typed.into()),
         false => Err("allowed is HOST:PORT, port 1 to 65535".into()),

@@ -24,19 +24,19 @@ use crate::command::key_args;
 use crate::command::offered_load::Arrivals;
 use crate::placement::{DealRequest, deal_request};
 
-pub(crate) const DEFAULT_HOST: &str = "127.0.0.1:8080";
-pub(crate) const TASKS_MAX: u32 = 1 << 16;
+pub(super) const DEFAULT_HOST: &str = "127.0.0.1:8080";
+pub(super) const TASKS_MAX: u32 = 1 << 16;
 const IN_FLIGHT_MAX: usize = 1 << 30;
 const THREADS_MAX: usize = 1024;
-pub(crate) const CONNECTIONS_MAX: usize = 1 << 16;
-pub(crate) const MEASURED_SECS_MAX: u64 = 86_400;
-pub(crate) const OPERATIONS_MAX: u64 = 1 << 50;
-pub(crate) const WARMUP_SECS_MAX: u64 = 3_600;
+pub(super) const CONNECTIONS_MAX: usize = 1 << 16;
+pub(super) const MEASURED_SECS_MAX: u64 = 86_400;
+pub(super) const OPERATIONS_MAX: u64 = 1 << 50;
+pub(super) const WARMUP_SECS_MAX: u64 = 3_600;
 /// Operations a second. Only a client with 1,000 cores could do more.
-pub(crate) const RATE_MAX: f64 = 1e10;
+pub(super) const RATE_MAX: f64 = 1e10;
 const RATE_MIN: f64 = 0.01;
 /// memcached reads a longer time as a date.
-pub(crate) const RUN_TTL_MAX: Duration = Duration::from_secs(30 * 86_400);
+pub(super) const RUN_TTL_MAX: Duration = Duration::from_secs(30 * 86_400);
 const LINGER_MAX: Duration = Duration::from_secs(60);
 
 /// Loads a batchkv cluster, runs a YCSB workload on it and measures.
@@ -149,9 +149,9 @@ pub(crate) enum KeyCommand {
 #[derive(Debug, clap::Args)]
 pub(crate) struct WithHosts<T: clap::Args> {
     #[command(flatten)]
-    pub(crate) args: T,
+    pub(super) args: T,
     #[command(flatten)]
-    pub(crate) hosts: HostsArgs,
+    pub(super) hosts: HostsArgs,
 }
 
 fn value_sizes(text: &str) -> Result<ValueSizes, SpecError> {
@@ -168,14 +168,14 @@ fn property(text: &str) -> Result<(String, String), &'static str> {
 
 /// The servers to connect to.
 #[derive(Debug, Clone, clap::Args)]
-pub(crate) struct HostsArgs {
+pub(super) struct HostsArgs {
     /// Addresses of the servers, in the order of their indices; for a cluster any of its members, in any order
     #[arg(long, value_name = "HOST:PORT,...", default_value = DEFAULT_HOST, value_parser = hosts, help_heading = help::SERVERS)]
-    pub(crate) hosts: Hosts,
+    pub(super) hosts: Hosts,
     /// Uses another store instead of batchkv: redis://HOST:PORT, memcached://HOST:PORT or etcd://HOST:PORT; rediss:// and
     /// so on with TLS and --tls-ca. Of several HOST:PORT,... the client uses the first that answers, for example a sentinel
     #[arg(long, value_name = "URL", conflicts_with = "hosts", hide_short_help = true, help_heading = help::SERVERS)]
-    pub(crate) target: Option<StoreAddress>,
+    pub(super) target: Option<StoreAddress>,
     /// Options of the store at --target: serial for one command at a time on each connection, text for printable values, minimal
     /// for no optional command, multi for redis and memcached, mget and wait=REPLICAS for redis, txn-ops=COUNT for etcd,
     /// tls-name=NAME for a certificate with another name than the host's, or only a common name
@@ -187,24 +187,24 @@ pub(crate) struct HostsArgs {
         hide_short_help = true,
         help_heading = help::SERVERS
     )]
-    pub(crate) target_options: Vec<String>,
+    pub(super) target_options: Vec<String>,
 }
 
 /// The flags of a measured run.
 #[derive(Debug, Clone, clap::Args)]
 pub(crate) struct RunArgs {
     #[command(flatten)]
-    pub(crate) servers: HostsArgs,
+    pub(super) servers: HostsArgs,
     /// The addresses of --target are independent servers, which share the keys. PLACEMENT is load (balanced by the workload's
     /// load, the default), modulo, or the server of each partition, like 0,1,1,0
     #[arg(long, value_name = "PLACEMENT", num_args = 0..=1, default_missing_value = "load", requires = "target", help_heading = help::SERVERS)]
-    pub(crate) shards: Option<String>,
+    pub(super) shards: Option<String>,
     /// From the launcher: the shards that it restarts. The client waits for them, and their unanswered operations are no fault
     #[arg(long, hide = true, value_delimiter = ',')]
-    pub(crate) restarted_shards: Vec<usize>,
+    pub(super) restarted_shards: Vec<usize>,
     /// From the launcher: the addresses of a replicated store's members, in the order of their numbers
     #[arg(long, hide = true, value_delimiter = ',')]
-    pub(crate) store_members: Vec<String>,
+    pub(super) store_members: Vec<String>,
     /// From the launcher: --target is this client's bridge to the servers with these addresses
     #[arg(
         long,
@@ -213,174 +213,174 @@ pub(crate) struct RunArgs {
         requires = "target",
         conflicts_with = "shards"
     )]
-    pub(crate) bridged_servers: Vec<String>,
+    pub(super) bridged_servers: Vec<String>,
     /// From the launcher: the members of --store-members may give their readers old values
     #[arg(long, hide = true)]
-    pub(crate) stale_members: bool,
+    pub(super) stale_members: bool,
     /// From the launcher: the seconds of the measured window in which it disturbs the servers
     #[arg(long, hide = true)]
-    pub(crate) fault_secs: Option<FaultPlan>,
+    pub(super) fault_secs: Option<FaultPlan>,
     /// From the study check: ends at once if the store lacks a feature that the run needs, and limits the stages after the window
     #[arg(long, hide = true)]
-    pub(crate) for_check: bool,
+    pub(super) for_check: bool,
     /// From the launcher: the name in the store's description
     #[arg(long, hide = true)]
-    pub(crate) store_name: Option<String>,
+    pub(super) store_name: Option<String>,
     /// From the launcher: the id of each shard's machine
     #[arg(long, hide = true, value_delimiter = ',')]
-    pub(crate) store_machines: Vec<u64>,
+    pub(super) store_machines: Vec<u64>,
     /// From a study: the default load has batches of at most this size, which a slow store of the study needs
     #[arg(long, hide = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX))]
-    pub(crate) default_batch_size: Option<usize>,
+    pub(super) default_batch_size: Option<usize>,
     /// From the launcher: the memory of each shard's machine
     #[arg(long, hide = true, value_delimiter = ',')]
-    pub(crate) store_memory_bytes: Vec<u64>,
+    pub(super) store_memory_bytes: Vec<u64>,
     /// From the launcher, whose clients cannot ask the user: ends at values that no benchmark wrote
     #[arg(long, hide = true)]
     pub(crate) refuse_overwrite: bool,
     /// A property file of YCSB, which defines the workload with YCSB's defaults; later files win, and flags win over properties
     #[arg(short = 'P', long, value_name = "FILE", help_heading = help::WORKLOAD)]
-    pub(crate) properties: Vec<PathBuf>,
+    pub(super) properties: Vec<PathBuf>,
     /// A property of YCSB; wins over the files
     #[arg(short = 'p', long, value_name = "KEY=VALUE", value_parser = property, help_heading = help::WORKLOAD)]
-    pub(crate) property: Vec<(String, String)>,
+    pub(super) property: Vec<(String, String)>,
     /// YCSB workload: A to F, or F-atomic with conditional writes; E scans, which needs a single server with --engine lsm
     #[arg(long, value_name = "NAME", default_value_t, help_heading = help::WORKLOAD)]
-    pub(crate) workload: Workload,
+    pub(super) workload: Workload,
     /// Replaces the workload's mix of operations, for example read=0.9,update=0.1; other kinds are insert, rmw, delete, scan,
     /// incr (audited increments) and cas (read with version, then conditional write)
     #[arg(long, value_name = "KIND=SHARE,...", help_heading = help::WORKLOAD)]
-    pub(crate) mix: Option<Mix>,
+    pub(super) mix: Option<Mix>,
     /// Gives every put this time to live, also those of the load, like 30s or 500ms
     #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = batchkv_cli::value_parsers::seconds(Duration::from_millis(1), RUN_TTL_MAX), help_heading = help::WORKLOAD)]
-    pub(crate) ttl: Option<Duration>,
+    pub(super) ttl: Option<Duration>,
     /// Replaces the workload's key chooser: zipf, ycsb, uniform, latest, hotspot[:RECORDS:OPERATIONS]
     #[arg(long, value_name = "NAME", help_heading = help::WORKLOAD)]
-    pub(crate) chooser: Option<ChooserName>,
+    pub(super) chooser: Option<ChooserName>,
     /// Skew of zipf, ycsb and latest; 0 is uniform
     #[arg(long, value_name = "NUMBER", default_value_t = Options::default().theta, allow_negative_numbers = true, value_parser = number(0.0, f64::MAX), help_heading = help::WORKLOAD)]
-    pub(crate) theta: f64,
+    pub(super) theta: f64,
     /// Number of records to load
     #[arg(long, value_name = "COUNT", default_value_t = Options::default().records, allow_negative_numbers = true, value_parser = count(1, RECORDS_MAX), help_heading = help::WORKLOAD)]
-    pub(crate) records: u64,
+    pub(super) records: u64,
     /// Key style: decimal or user
     #[arg(long, value_name = "STYLE", default_value_t, help_heading = help::WORKLOAD)]
-    pub(crate) keys: KeyStyle,
+    pub(super) keys: KeyStyle,
     /// Begins every key with this text, like bench:, so that the run leaves a store's other keys alone
     #[arg(long, value_name = "TEXT", help_heading = help::WORKLOAD)]
-    pub(crate) key_prefix: Option<batchkv_workload::KeyPrefix>,
+    pub(super) key_prefix: Option<batchkv_workload::KeyPrefix>,
     /// Does not look first whether the run's keys hold values that no benchmark wrote, and so neither asks nor warns
     #[arg(long, help_heading = help::WORKLOAD)]
-    pub(crate) overwrite: bool,
+    pub(super) overwrite: bool,
     /// Permutes the ranks, so that hot records are spread over all record numbers
     #[arg(long, help_heading = help::WORKLOAD)]
-    pub(crate) scatter: bool,
+    pub(super) scatter: bool,
     /// Value lengths: 128, 100..1000 or 100:0.5,1000:0.5
     #[arg(long, value_name = "BYTES", default_value_t, allow_negative_numbers = true, value_parser = value_sizes, help_heading = help::WORKLOAD)]
-    pub(crate) value_bytes: ValueSizes,
+    pub(super) value_bytes: ValueSizes,
     /// Number of concurrent tasks in this client; each has its own buffers and windows [default: as few as keep threads and
     /// servers busy; one per thread with --rate; 128 with --window or --linger, or if --batch-size or --in-flight names a closed
     /// loop. On a cluster without --window: one per thread with --rate, else one for each 16,384 of --in-flight, up to the cores]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, TASKS_MAX), help_heading = help::LOAD)]
-    pub(crate) tasks: Option<u32>,
+    pub(super) tasks: Option<u32>,
     /// Operations per request [default: 2048, and fewer for long values or a slow store; 8192 with --dedup-answers, or if
     /// --tasks, --window, --in-flight or --rate names a load]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX), help_heading = help::LOAD)]
-    pub(crate) batch_size: Option<usize>,
+    pub(super) batch_size: Option<usize>,
     /// As --tasks, for the load of the course CS 6450: each task splits one batch over the servers, so at most N x B operations
     /// are in flight. --window, --in-flight and --rate replace that bound
     #[arg(long = "numClients", value_name = "N", overrides_with = "tasks", allow_negative_numbers = true, value_parser = count(1, TASKS_MAX), help_heading = help::LOAD)]
-    pub(crate) num_clients: Option<u32>,
+    pub(super) num_clients: Option<u32>,
     /// As --batch-size, for the same load
     #[arg(long = "batchSize", value_name = "B", overrides_with = "batch_size", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_PER_REQUEST_MAX), help_heading = help::LOAD)]
-    pub(crate) course_batch_size: Option<usize>,
+    pub(super) course_batch_size: Option<usize>,
     /// Requests that a task may have in flight to each server, or in a cluster to each partition
     /// [default: 1; 48 or more for the default tasks of --rate without --linger.
     /// On a cluster: a closed loop with --in-flight has 1024 and sends in waves; with --rate, the tasks share 128]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, REQUESTS_UNANSWERED_MAX), help_heading = help::LOAD)]
-    pub(crate) window: Option<usize>,
+    pub(super) window: Option<usize>,
     /// Operations that this client may have generated and unanswered, for all tasks, servers and partitions together. Requests
     /// are sent before they are full to keep this bound [default: only --tasks, --batch-size and --window bound them]
     #[arg(long, value_name = "OPERATIONS", allow_negative_numbers = true, value_parser = count(1, IN_FLIGHT_MAX), help_heading = help::LOAD)]
-    pub(crate) in_flight: Option<usize>,
+    pub(super) in_flight: Option<usize>,
     /// Offers this many operations per second, over all tasks of this client, as an open loop [default: a closed loop]
     #[arg(long, value_name = "OPS_PER_SEC", allow_negative_numbers = true, value_parser = number(RATE_MIN, RATE_MAX), help_heading = help::LOAD)]
-    pub(crate) rate: Option<f64>,
+    pub(super) rate: Option<f64>,
     /// How the operations of --rate arrive: constant or poisson
     #[arg(long, value_name = "LAW", requires = "rate", default_value_t, help_heading = help::LOAD)]
-    pub(crate) arrivals: Arrivals,
+    pub(super) arrivals: Arrivals,
     /// With --rate: milliseconds after which a batch is sent even if it is not full [default: at once if nothing is unanswered,
     /// else within a small part of a round trip]
     #[arg(long, value_name = "MILLIS", requires = "rate", allow_negative_numbers = true, value_parser = millis(Duration::ZERO, LINGER_MAX), help_heading = help::LOAD)]
-    pub(crate) linger: Option<Duration>,
+    pub(super) linger: Option<Duration>,
     /// Connections to each server; to members of a cluster this many for reads and as many again for writes [default: one per
     /// thread of the server, and at least one per worker]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, CONNECTIONS_MAX), help_heading = help::LOAD)]
-    pub(crate) connections: Option<usize>,
+    pub(super) connections: Option<usize>,
     /// Number of worker threads [default: one per core, but not more than tasks]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, THREADS_MAX), help_heading = help::LOAD)]
-    pub(crate) threads: Option<usize>,
+    pub(super) threads: Option<usize>,
     /// Length of the measured window in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 30, default_value_if("operations", IsPresent, "86400"), allow_negative_numbers = true, value_parser = whole_seconds(1, MEASURED_SECS_MAX), help_heading = help::STAGES)]
-    pub(crate) secs: u64,
+    pub(super) secs: u64,
     /// Ends the measured window after this many operations of all clients together. --secs is then a limit, by default a day,
     /// and --warmup-secs is 0 by default
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = count(1, OPERATIONS_MAX), help_heading = help::STAGES)]
-    pub(crate) operations: Option<u64>,
+    pub(super) operations: Option<u64>,
     /// Length of the warm-up before the measured window, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 5, default_value_if("operations", IsPresent, "0"), allow_negative_numbers = true, value_parser = whole_seconds(0, WARMUP_SECS_MAX), help_heading = help::STAGES)]
-    pub(crate) warmup_secs: u64,
+    pub(super) warmup_secs: u64,
     /// Loads the records first (the default)
     #[arg(long, overrides_with = "no_load", help_heading = help::STAGES)]
-    pub(crate) load: bool,
+    pub(super) load: bool,
     /// Loads no records and uses those that the servers already have; qualifies the run
     #[arg(long, overrides_with = "load", help_heading = help::STAGES)]
-    pub(crate) no_load: bool,
+    pub(super) no_load: bool,
     /// Uses the store as a cache and reports the hit rate: loads nothing, and puts each record that a get misses. Misses and
     /// evictions are no faults. Limit --in-flight, since a record is missed until its put arrives
     #[arg(long, help_heading = help::WORKLOAD)]
-    pub(crate) cache: bool,
+    pub(super) cache: bool,
     /// Seed of the random streams
     #[arg(long, value_name = "NUMBER", default_value_t = 1, allow_negative_numbers = true, value_parser = count(0, u64::MAX), help_heading = help::WORKLOAD)]
-    pub(crate) seed: u64,
+    pub(super) seed: u64,
     /// This client's index, from 0, and the number of clients in the run
     #[arg(long, value_name = "I/N", default_value = "0/1", value_parser = place, help_heading = help::CLIENTS)]
-    pub(crate) client: ClientPosition,
+    pub(super) client: ClientPosition,
     /// Address at which the run's clients synchronise; client 0 listens on it
     #[arg(long, value_name = "HOST:PORT", value_parser = address, help_heading = help::CLIENTS)]
-    pub(crate) barrier: Option<String>,
+    pub(super) barrier: Option<String>,
     /// Directory for summary.json, throughput.csv, latency.csv, latency.hlog, nodes.csv and resources.csv; created if it does not exist
     #[arg(long, value_name = "DIR", help_heading = help::OUTPUT)]
-    pub(crate) output: Option<PathBuf>,
+    pub(super) output: Option<PathBuf>,
     /// Does not check the values that are read; qualifies the run
     #[arg(long, help_heading = help::CHECKS)]
-    pub(crate) no_verify: bool,
+    pub(super) no_verify: bool,
     /// After the window, reads back all records that were written instead of a sample of 65,536; in the first 1,048,576 it
     /// looks for lost acknowledged writes of any client
     #[arg(long, help_heading = help::CHECKS)]
-    pub(crate) audit: bool,
+    pub(super) audit: bool,
     /// Lets servers answer a repeated get with a reference to the value, if the same frame already holds it; qualifies the run
     #[arg(long, help_heading = help::SERVERS)]
-    pub(crate) dedup_answers: bool,
+    pub(super) dedup_answers: bool,
     /// Serves Prometheus metrics on this address, at /metrics; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT", help_heading = help::OUTPUT)]
-    pub(crate) metrics_listen: Option<String>,
+    pub(super) metrics_listen: Option<String>,
     /// Allows a public address for --metrics-listen
     #[arg(long, help_heading = help::OUTPUT)]
-    pub(crate) allow_public: bool,
+    pub(super) allow_public: bool,
     /// Samples records that get at most this share of all operations (1: every record, up to 1,024), records their history
     /// and checks that each history is linearizable. The run ends with small batches on the hottest sampled records
     #[arg(long, value_name = "SHARE", allow_negative_numbers = true, value_parser = number(0.0, 1.0), help_heading = help::CHECKS)]
-    pub(crate) check_linearizability: Option<f64>,
+    pub(super) check_linearizability: Option<f64>,
     /// Makes the servers report their processing time, so that the service time is split into server and network
     #[arg(long, help_heading = help::OUTPUT)]
-    pub(crate) server_time: bool,
+    pub(super) server_time: bool,
     /// When a cluster's leader acknowledges writes: quorum, all, or leader (writes may be lost if the leader fails)
     #[arg(long, value_name = "LEVEL", default_value = "quorum", value_parser = consistency_levels::ack, help_heading = help::SERVERS)]
-    pub(crate) ack: Ack,
+    pub(super) ack: Ack,
     /// How a cluster answers groups that have no writes: linearizable, or any (from any replica, which may return old data)
     #[arg(long, value_name = "LEVEL", default_value = "linearizable", value_parser = consistency_levels::reads, help_heading = help::SERVERS)]
-    pub(crate) reads: Reads,
+    pub(super) reads: Reads,
     #[command(flatten)]
     pub(crate) gate: GateArgs,
     /// Prints the whole summary: the parts of the latency, servers, nodes and every check
@@ -388,7 +388,7 @@ pub(crate) struct RunArgs {
     pub(crate) details: bool,
     /// Servers run on this client's machine on purpose, so that is no finding
     #[arg(long, help_heading = help::CHECKS)]
-    pub(crate) shares_machine: bool,
+    pub(super) shares_machine: bool,
     /// Only prints a value for the servers' --assignment that evens this workload's load; with --dedup-answers it evens the
     /// bytes [default partitions: as few as needed]
     #[arg(long, value_name = "SERVERS[:PARTITIONS]", value_parser = deal_request, help_heading = help::NO_RUN)]

@@ -13,7 +13,7 @@ const WAVE_OPERATIONS_MIN: usize = 16_384;
 
 /// See the fields of the same names in `Config`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ClusterLoad {
+pub(super) struct ClusterLoad {
     pub(super) tasks: u32,
     pub(super) window: usize,
     pub(super) partial_window: usize,

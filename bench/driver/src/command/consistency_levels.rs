@@ -14,7 +14,7 @@ pub(crate) struct ConsistencyLevels {
 ///
 /// # Errors
 /// When there is none.
-pub(crate) fn ack(name: &str) -> Result<Ack, String> {
+pub(super) fn ack(name: &str) -> Result<Ack, String> {
     match name {
         "quorum" => Ok(Ack::Quorum),
         "all" => Ok(Ack::All),
@@ -27,7 +27,7 @@ pub(crate) fn ack(name: &str) -> Result<Ack, String> {
 ///
 /// # Errors
 /// When there is none.
-pub(crate) fn reads(name: &str) -> Result<Reads, String> {
+pub(super) fn reads(name: &str) -> Result<Reads, String> {
     match name {
         "linearizable" => Ok(Reads::Linearizable),
         "any" => Ok(Reads::Any),

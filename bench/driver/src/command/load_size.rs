@@ -47,7 +47,7 @@ pub(crate) enum Reduction {
 
 impl Reduction {
     /// The value of `reduced-load` in the result files.
-    pub(crate) fn cause(self) -> &'static str {
+    pub(super) fn cause(self) -> &'static str {
         match self {
             Self::LongValues => "long values",
             Self::SlowStore => "a slow store",

@@ -23,7 +23,7 @@ use crate::terminal::{complain, grouped};
 ///
 /// # Errors
 /// When standard input cannot be read, or is longer than any value.
-pub(crate) fn value(typed: &OsStr) -> anyhow::Result<Vec<u8>> {
+fn value(typed: &OsStr) -> anyhow::Result<Vec<u8>> {
     if typed != "-" {
         return Ok(typed.as_encoded_bytes().to_vec());
     }

@@ -17,7 +17,7 @@ use crate::placement::{deal, deal_request};
 ///
 /// # Errors
 /// When it has no such options.
-pub(crate) fn target(servers: &HostsArgs) -> Result<Option<Target>, ConfigError> {
+pub(super) fn target(servers: &HostsArgs) -> Result<Option<Target>, ConfigError> {
     let options = &servers.target_options;
     let target = servers.target.as_ref();
     let target = target.map(|address| Target::new(address, options, credentials()));

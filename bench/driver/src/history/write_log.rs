@@ -81,7 +81,7 @@ impl WriteLog {
     }
 
     /// Registers a delete before it is sent with this sequence.
-    pub(crate) fn delete_sent(&mut self, record: u64, sequence: u64) {
+    pub(super) fn delete_sent(&mut self, record: u64, sequence: u64) {
         if let Some(entry) = self.entry(record) {
             let sequence = u32::try_from(sequence).unwrap_or(u32::MAX);
             entry.deleted = entry.deleted.max(sequence);
@@ -102,7 +102,7 @@ impl WriteLog {
     }
 
     /// Registers the value that was read back from a record after all writes.
-    pub(crate) fn read_back(&mut self, record: u64, found: Option<ValueId>) {
+    pub(super) fn read_back(&mut self, record: u64, found: Option<ValueId>) {
         if record < RECORDS_MAX {
             let named = |value: ValueId| (value.writer(), value.sequence());
             self.read_back.push((record, found.map(named)));

@@ -66,7 +66,7 @@ impl WriteWatermarks {
         self.zero
     }
 
-    pub(crate) fn marks(&self) -> &[(Instant, u64)] {
+    pub(super) fn marks(&self) -> &[(Instant, u64)] {
         &self.marks
     }
 }

@@ -12,23 +12,23 @@ use crate::load::worker::Worker;
 
 /// The open buffer for one server, or for what reads or writes one partition of a cluster, in the order in which
 /// operations were asked for.
-pub(crate) struct Buffer {
-    pub(crate) inflight: Rc<InflightWindow>,
-    pub(crate) steps: Vec<Step>,
+pub(super) struct Buffer {
+    pub(super) inflight: Rc<InflightWindow>,
+    pub(super) steps: Vec<Step>,
     /// A cluster's: what the steps take in a group at most, in bytes.
-    pub(crate) bytes: usize,
+    pub(super) bytes: usize,
     /// A closed loop's: when the steps' operations began.
-    pub(crate) starts: StartTimes,
+    pub(super) starts: StartTimes,
     /// An open loop's: when each step was to arrive, in nanoseconds since the schedule's zero.
-    pub(crate) intended: Vec<u64>,
+    pub(super) intended: Vec<u64>,
     /// Steps whose operations are in `starts` or `ahead`.
-    pub(crate) started_steps: usize,
+    pub(super) started_steps: usize,
     /// A closed loop's operations that were generated while the window was full. No caller waits for them yet.
     pub(super) ahead: usize,
 }
 
 /// Why a task asks for no more operations for now.
-pub(crate) enum FillOutcome {
+pub(super) enum FillOutcome {
     /// This destination's buffer is full.
     Full(usize),
     /// The buffer stays empty: the next request draws its operations when it is written.
@@ -43,7 +43,7 @@ pub(crate) enum FillOutcome {
 
 impl Buffer {
     /// An empty one, with a capacity of so many steps.
-    pub(crate) fn new(inflight: InflightWindow, capacity_steps: usize) -> Self {
+    pub(super) fn new(inflight: InflightWindow, capacity_steps: usize) -> Self {
         Self {
             inflight: Rc::new(inflight),
             steps: Vec::with_capacity(capacity_steps),
@@ -57,7 +57,7 @@ impl Buffer {
 
     /// Whether it cannot take another operation, where so many steps make it full.
     #[inline]
-    pub(crate) fn is_full(&self, worker: &Worker, full_steps: usize) -> bool {
+    pub(super) fn is_full(&self, worker: &Worker, full_steps: usize) -> bool {
         let cluster = worker.cluster.as_ref();
         self.steps.len() >= full_steps || cluster.is_some_and(|it| it.is_full(self.bytes))
     }
@@ -78,13 +78,13 @@ impl Buffer {
     }
 
     /// When its first operation was to arrive.
-    pub(crate) fn first(&self) -> Option<u64> {
+    pub(super) fn first(&self) -> Option<u64> {
         self.intended.first().copied()
     }
 }
 
 /// Puts steps into their destinations' buffers until one is full or there are no more.
-pub(crate) fn ask_all(
+pub(super) fn ask_all(
     worker: &Worker,
     buffers: &mut [Buffer],
     full_steps: usize,
@@ -100,7 +100,7 @@ pub(crate) fn ask_all(
 }
 
 /// As [`ask`], for an operation whose partition is not known yet.
-pub(crate) fn ask_one(
+pub(super) fn ask_one(
     worker: &Worker,
     buffers: &mut [Buffer],
     full_steps: usize,
@@ -116,7 +116,7 @@ pub(crate) fn ask_one(
 /// Puts the operation that `step` completes into the buffer of its destination; gives that, and whether the buffer is full. Only a
 /// cluster needs `key_bytes`.
 #[inline(always)]
-pub(crate) fn ask(
+pub(super) fn ask(
     worker: &Worker,
     buffers: &mut [Buffer],
     full_steps: usize,
@@ -138,7 +138,7 @@ pub(crate) fn ask(
 /// As [`ask`] for operations of one step each, outside a cluster. Stops when a buffer is full, and gives the index of the last
 /// operation and that buffer's server.
 #[inline(never)]
-pub(crate) fn ask_plain(
+pub(super) fn ask_plain(
     worker: &Worker,
     buffers: &mut [Buffer],
     full_steps: usize,

@@ -23,18 +23,18 @@ use crate::load::update_state::{HEAD_BYTES, HEAD_BYTES_MAX};
 /// Time limit for a group to be settled, from the moment that it could be sent first.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
 /// The same for a group of the load, which the run needs. Partitions remember its client for twice as long.
-pub(crate) const LOAD_DEADLINE: Duration = Duration::from_secs(60);
+pub(super) const LOAD_DEADLINE: Duration = Duration::from_secs(60);
 /// Tag, and the length of a key.
 const KEY_FRAMING_BYTES: usize = 2;
 /// The length of a value.
 const VALUE_FRAMING_BYTES: usize = 5;
 
 /// A partition of a cluster has one buffer for operations that write, and one for reads, which need no log.
-pub(crate) const WAYS: usize = 2;
+pub(super) const WAYS: usize = 2;
 
 /// Where a cluster's operations of `partition` go, of all destinations. Both halves of a read-modify-write go the same way.
 #[inline(always)]
-pub(crate) fn destination(partition: u32, kind: StepKind) -> usize {
+pub(super) fn destination(partition: u32, kind: StepKind) -> usize {
     partition as usize * WAYS
         + usize::from(!matches!(
             kind,
@@ -49,7 +49,7 @@ pub(crate) fn destination(partition: u32, kind: StepKind) -> usize {
 
 /// A worker's view of a cluster.
 #[derive(Debug)]
-pub(crate) struct ClusterStats {
+pub(super) struct ClusterStats {
     registry: Arc<ServerRegistry>,
     /// The place of each connection's server.
     places: RefCell<Vec<usize>>,
@@ -58,7 +58,7 @@ pub(crate) struct ClusterStats {
     /// What it took to get answers: since the first request, and in the present second.
     total: Cell<Trouble>,
     second: Cell<Trouble>,
-    pub(crate) levels: ConsistencyLevels,
+    pub(super) levels: ConsistencyLevels,
     /// Whether reads go to the leader, whatever the level says.
     reads_new: Cell<bool>,
     staleness: RefCell<Staleness>,
@@ -72,7 +72,7 @@ pub(crate) struct ClusterStats {
 
 impl ClusterStats {
     /// The cluster of the servers in `registry`, asked for `levels`.
-    pub(crate) fn new(
+    pub(super) fn new(
         registry: Arc<ServerRegistry>,
         levels: ConsistencyLevels,
         spec: &Spec,
@@ -101,13 +101,13 @@ impl ClusterStats {
     }
 
     /// Whether an operation of the workload fits a group beside others, as both halves of a read-modify-write must.
-    pub(crate) fn fits_a_group(&self) -> bool {
+    pub(super) fn fits_a_group(&self) -> bool {
         self.full_bytes.is_some()
     }
 
     /// What a step takes in a group at most, in bytes.
     #[inline]
-    pub(crate) fn step_bytes(&self, kind: StepKind, key_bytes: usize) -> usize {
+    pub(super) fn step_bytes(&self, kind: StepKind, key_bytes: usize) -> usize {
         match kind {
             StepKind::Get
             | StepKind::ModifyGet
@@ -129,12 +129,12 @@ impl ClusterStats {
 
     /// Whether steps of so many bytes are so long that no further operation fits.
     #[inline]
-    pub(crate) fn is_full(&self, bytes: usize) -> bool {
+    pub(super) fn is_full(&self, bytes: usize) -> bool {
         bytes > self.full_bytes.unwrap_or(0)
     }
 
     /// The capacity to ask for, in bytes, for a group of so many steps.
-    pub(crate) fn group_bytes(&self, steps: usize) -> usize {
+    pub(super) fn group_bytes(&self, steps: usize) -> usize {
         match steps {
             // It may be longer than any group of several.
             1 => self.put_bytes_max,
@@ -143,7 +143,7 @@ impl ClusterStats {
     }
 
     /// Counts a group that is about to be sent. Returns the place of its server.
-    pub(crate) fn sent(&self, sending: Sending, routes: &RoutingTable) -> usize {
+    pub(super) fn sent(&self, sending: Sending, routes: &RoutingTable) -> usize {
         match sending.is_resent {
             false => self.groups.set(self.groups.get() + 1),
             true => self.count(&Trouble {
@@ -170,12 +170,12 @@ impl ClusterStats {
     }
 
     /// The place of each connection's server.
-    pub(crate) fn places(&self) -> Vec<usize> {
+    pub(super) fn places(&self) -> Vec<usize> {
         self.places.borrow().clone()
     }
 
     /// Which replicas may answer groups without writes.
-    pub(crate) fn reads(&self) -> Reads {
+    pub(super) fn reads(&self) -> Reads {
         match self.reads_new.get() {
             true => Reads::Linearizable,
             false => self.levels.reads,
@@ -183,12 +183,12 @@ impl ClusterStats {
     }
 
     /// Whether reads from now on must return the newest values. An audit checks the cluster, not some replica.
-    pub(crate) fn read_new(&self, reads_new: bool) {
+    pub(super) fn read_new(&self, reads_new: bool) {
         self.reads_new.set(reads_new);
     }
 
     /// Registers the freshness of answers.
-    pub(crate) fn fresh(&self, freshness: Freshness, operations: u64) {
+    pub(super) fn fresh(&self, freshness: Freshness, operations: u64) {
         if freshness.behind > 0 {
             self.count(&Trouble {
                 stale: operations,
@@ -199,7 +199,7 @@ impl ClusterStats {
     }
 
     /// Counts what it takes to get answers.
-    pub(crate) fn count(&self, more: &Trouble) {
+    pub(super) fn count(&self, more: &Trouble) {
         for sum in [&self.total, &self.second] {
             let mut trouble = sum.get();
             trouble.add(more);
@@ -208,12 +208,12 @@ impl ClusterStats {
     }
 
     /// What it took since the last call.
-    pub(crate) fn take_trouble(&self) -> Trouble {
+    pub(super) fn take_trouble(&self) -> Trouble {
         self.second.take()
     }
 
     /// The worker's part of the run's figures; `accounts` are those of its connections.
-    pub(crate) fn figures(&self, accounts: &[(usize, Account)]) -> ClusterFigures {
+    pub(super) fn figures(&self, accounts: &[(usize, Account)]) -> ClusterFigures {
         let (total, reads_any) = (self.total.get(), self.levels.reads == Reads::Any);
         ClusterFigures {
             retries: Retries {

@@ -33,7 +33,7 @@ const MAP_TIME: Duration = Duration::from_secs(4);
 
 /// Why a worker has no connections.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectFailure {
+pub(super) enum ConnectFailure {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     #[error(
@@ -43,17 +43,17 @@ pub(crate) enum ConnectFailure {
 }
 
 /// A worker's connections.
-pub(crate) struct WorkerConnections {
+pub(super) struct WorkerConnections {
     /// Who owns which partition, as the connections learn it.
-    pub(crate) routes: Arc<RoutingTable>,
+    pub(super) routes: Arc<RoutingTable>,
     /// Present where the servers are members of a cluster.
-    pub(crate) cluster: Option<Rc<ClusterStats>>,
+    pub(super) cluster: Option<Rc<ClusterStats>>,
     /// Number of connections that were made at the beginning.
-    pub(crate) count: usize,
+    pub(super) count: usize,
     /// Whether a scan goes over all records.
-    pub(crate) can_scan: bool,
+    pub(super) can_scan: bool,
     /// For another store with members: the member of each connection.
-    pub(crate) members_in_use: Vec<MemberInUse>,
+    pub(super) members_in_use: Vec<MemberInUse>,
     /// Workers of the client.
     threads: usize,
     way: Routing,
@@ -79,7 +79,7 @@ impl WorkerConnections {
     /// # Errors
     /// When a server cannot be reached, or the servers are not those that the hosts make them. Of a cluster those that
     /// do not answer are done without as long as one does.
-    pub(crate) async fn connect(
+    pub(super) async fn connect(
         config: &Config,
         run: u64,
         index: usize,
@@ -233,7 +233,7 @@ impl WorkerConnections {
     }
 
     /// What requests can be for: servers, or partitions that are read or written.
-    pub(crate) fn destinations(&self) -> usize {
+    pub(super) fn destinations(&self) -> usize {
         match &self.way {
             Routing::Fixed(links) => links.last().map_or(0, |(server, _)| server + 1),
             Routing::Cluster(_) => WAYS * self.routes.live().partitioning().partitions() as usize,
@@ -241,13 +241,13 @@ impl WorkerConnections {
     }
 
     /// Where operations go that a task has asked for together with those for `destination`.
-    pub(crate) fn beside(&self, destination: usize) -> Option<usize> {
+    pub(super) fn beside(&self, destination: usize) -> Option<usize> {
         self.cluster.as_ref().map(|_| destination ^ 1)
     }
 
     /// The connection to `destination` that `task` uses, or which one of those to each server: tasks go round the
     /// workers first, then round a worker's connections.
-    pub(crate) fn link_of(&self, destination: usize, task: u32) -> usize {
+    pub(super) fn link_of(&self, destination: usize, task: u32) -> usize {
         let own_task = task as usize / self.threads;
         let Routing::Fixed(links) = &self.way else {
             return own_task;
@@ -257,7 +257,7 @@ impl WorkerConnections {
         first + own_task % count
     }
 
-    pub(crate) fn submit(&self, link: usize, request: Request) {
+    pub(super) fn submit(&self, link: usize, request: Request) {
         #[cfg(test)]
         if let Some(detour) = &self.detour {
             return detour(request);
@@ -269,20 +269,20 @@ impl WorkerConnections {
     }
 
     /// Lets a request send its successor. A task does it, since a request ends inside its connection's code.
-    pub(crate) fn submitter(self: &Rc<Self>) -> Submit {
+    pub(super) fn submitter(self: &Rc<Self>) -> Submit {
         let links = Rc::clone(self);
         Box::new(move |link, request| drop(spawn_local(async move { links.submit(link, request) })))
     }
 
     /// Gives up what is under way; connections whose pumps are among others' are lost with those.
-    pub(crate) fn give_up(&self) {
+    pub(super) fn give_up(&self) {
         if let Routing::Cluster(sender) = &self.way {
             sender.pool().abandon();
         }
     }
 
     /// What all connections have moved.
-    pub(crate) fn traffic(&self, has_relays: bool) -> Traffic {
+    pub(super) fn traffic(&self, has_relays: bool) -> Traffic {
         let mut sum = match &self.way {
             Routing::Fixed(links) => traffic(links.iter().map(|(_, connection)| connection)),
             Routing::Cluster(sender) => traffic(&sender.connections()),
@@ -295,7 +295,7 @@ impl WorkerConnections {
     }
 
     /// Closes the connections, within `limit` in all, and gives both sides' counts with the server's place.
-    pub(crate) async fn settle(&self, worker: &Worker, limit: Duration) -> Vec<(usize, Account)> {
+    pub(super) async fn settle(&self, worker: &Worker, limit: Duration) -> Vec<(usize, Account)> {
         match &self.way {
             Routing::Fixed(links) => settle(links.clone(), false, worker, limit).await,
             Routing::Cluster(sender) => {

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 /// A task that reaches its extent sends what it has generated, and waits for the answers.
 #[derive(Debug, Clone)]
-pub(crate) enum Extent {
+pub(super) enum Extent {
     /// Until its source ends or the worker stops.
     Unlimited,
     /// The warm-up of a run by count, none of whose operations may be answered in the window.
@@ -16,12 +16,12 @@ pub(crate) enum Extent {
 }
 
 impl Extent {
-    pub(crate) fn operations(count: u64) -> Self {
+    pub(super) fn operations(count: u64) -> Self {
         Self::Operations(Rc::new(Cell::new(count)))
     }
 
     /// The number of operations that may be generated at `now`.
-    pub(crate) fn left(&self, now: Instant) -> usize {
+    pub(super) fn left(&self, now: Instant) -> usize {
         match self {
             Self::Until(end) if now >= *end => 0,
             Self::Until(_) | Self::Unlimited => usize::MAX,
@@ -30,7 +30,7 @@ impl Extent {
     }
 
     /// Charges operations that were generated, at most [`left`](Self::left).
-    pub(crate) fn charge(&self, operations: usize) {
+    pub(super) fn charge(&self, operations: usize) {
         if let Self::Operations(left) = self {
             left.set(left.get() - operations as u64);
         }

@@ -6,11 +6,11 @@ use batchkv_report::measurement::pauses::Pauses;
 use batchkv_targets::FaultPlan;
 
 #[derive(Debug)]
-pub(crate) struct FaultLog {
+pub(super) struct FaultLog {
     plan: FaultPlan,
     /// By the server's place.
     waits: Vec<Wait>,
-    pub(crate) totals: FaultTotals,
+    pub(super) totals: FaultTotals,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -30,16 +30,16 @@ struct Wait {
 
 /// The operations that have ended with one frame of answers.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct FrameOutcome {
-    pub(crate) server: usize,
+pub(super) struct FrameOutcome {
+    pub(super) server: usize,
     /// When their request was queued.
-    pub(crate) queued: Instant,
-    pub(crate) successes: u64,
-    pub(crate) failures: u64,
+    pub(super) queued: Instant,
+    pub(super) successes: u64,
+    pub(super) failures: u64,
 }
 
 impl FaultLog {
-    pub(crate) fn new(plan: FaultPlan, servers: usize) -> Self {
+    pub(super) fn new(plan: FaultPlan, servers: usize) -> Self {
         Self {
             plan,
             waits: vec![Wait::default(); servers],
@@ -49,7 +49,7 @@ impl FaultLog {
 
     /// Notes a frame of a server outside a cluster. Returns the pause that the frame ends: the time in which operations have
     /// waited or failed, and none has succeeded. The latency of a backlog is no part of it.
-    pub(crate) fn frame(&mut self, frame: FrameOutcome, now: Instant) -> Duration {
+    pub(super) fn frame(&mut self, frame: FrameOutcome, now: Instant) -> Duration {
         if self.plan.covers(now) {
             self.totals.planned_failures += frame.failures;
         } else {
@@ -74,7 +74,7 @@ impl FaultLog {
         now.saturating_duration_since(begin)
     }
 
-    pub(crate) fn pause(&mut self, begin: Instant, end: Instant) {
+    pub(super) fn pause(&mut self, begin: Instant, end: Instant) {
         let secs = |instant| self.plan.secs_at(instant);
         if let (Some(begin_secs), Some(end_secs @ 0.0..)) = (secs(begin), secs(end)) {
             self.totals.pauses.add(begin_secs, end_secs);

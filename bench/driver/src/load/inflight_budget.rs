@@ -6,14 +6,14 @@ use std::task::{Poll, Waker};
 
 /// How many more operations a task may generate, for all its servers and partitions together.
 #[derive(Debug)]
-pub(crate) struct InflightBudget {
+pub(super) struct InflightBudget {
     free: Cell<usize>,
     waiting: RefCell<Option<Waker>>,
 }
 
 impl InflightBudget {
     /// The share of task number `task`. The shares of all `tasks` add up to `operations`.
-    pub(crate) fn share(operations: usize, task: u32, tasks: u32) -> Self {
+    pub(super) fn share(operations: usize, task: u32, tasks: u32) -> Self {
         let (task, tasks) = (task as usize, tasks as usize);
         Self {
             free: Cell::new(operations / tasks + usize::from(task < operations % tasks)),
@@ -21,17 +21,17 @@ impl InflightBudget {
         }
     }
 
-    pub(crate) fn free(&self) -> usize {
+    pub(super) fn free(&self) -> usize {
         self.free.get()
     }
 
     /// Charges operations that were generated, at most [`free`](Self::free).
-    pub(crate) fn charge(&self, operations: usize) {
+    pub(super) fn charge(&self, operations: usize) {
         self.free.set(self.free.get() - operations);
     }
 
     /// Refunds the operations of a request that has ended.
-    pub(crate) fn refund(&self, operations: usize) {
+    pub(super) fn refund(&self, operations: usize) {
         self.free.set(self.free.get() + operations);
         if let Some(waiting) = self.waiting.take() {
             waiting.wake();
@@ -39,7 +39,7 @@ impl InflightBudget {
     }
 
     /// Waits until an operation may be generated. Only the budget's task waits here.
-    pub(crate) async fn available(&self) {
+    pub(super) async fn available(&self) {
         poll_fn(|cx| {
             if self.free() > 0 {
                 return Poll::Ready(());

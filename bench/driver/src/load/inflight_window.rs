@@ -12,11 +12,11 @@ use crate::load::send_spacing::SendSpacing;
 
 /// How many of a task's requests to a destination are unanswered, and who waits for there to be fewer.
 #[derive(Debug)]
-pub(crate) struct InflightWindow {
+pub(super) struct InflightWindow {
     /// A server's index, or in a cluster that of a partition's reads or writes.
-    pub(crate) destination: usize,
+    pub(super) destination: usize,
     /// The worker's connection that the inflight uses.
-    pub(crate) link: usize,
+    pub(super) link: usize,
     unanswered: Cell<usize>,
     /// When a request ended last for which the task waited.
     unblocked_at: Cell<Instant>,
@@ -49,12 +49,12 @@ impl InflightWindow {
     }
 
     /// Waits until fewer than `window` requests are unanswered. Only the inflight's task waits here.
-    pub(crate) async fn wait_for_slot(&self, window: usize) {
+    pub(super) async fn wait_for_slot(&self, window: usize) {
         poll_fn(|cx| self.poll_slot(window, cx)).await;
     }
 
     /// Whether fewer than `window` requests are unanswered; else the task is woken when one ends.
-    pub(crate) fn poll_slot(&self, window: usize, cx: &Context<'_>) -> Poll<()> {
+    pub(super) fn poll_slot(&self, window: usize, cx: &Context<'_>) -> Poll<()> {
         if self.has_slot(window) {
             return Poll::Ready(());
         }
@@ -62,12 +62,12 @@ impl InflightWindow {
         Poll::Pending
     }
 
-    pub(crate) fn has_slot(&self, window: usize) -> bool {
+    pub(super) fn has_slot(&self, window: usize) -> bool {
         self.unanswered.get() < window
     }
 
     /// A request is about to be submitted.
-    pub(crate) fn enter(&self) {
+    pub(super) fn enter(&self) {
         self.unanswered.set(self.unanswered.get() + 1);
         self.freed.set(None);
         if let Some(spacing) = &self.spacing {
@@ -85,12 +85,12 @@ impl InflightWindow {
     }
 
     /// When the task had waited for a request's end last: since then there has been a free slot.
-    pub(crate) fn unblocked_at(&self) -> Instant {
+    pub(super) fn unblocked_at(&self) -> Instant {
         self.unblocked_at.get()
     }
 
     /// A request that was `queued` then has ended at `now`. Its operations were `charged` to the budget.
-    pub(crate) fn leave(&self, queued: Instant, now: Instant, charged: usize) {
+    pub(super) fn leave(&self, queued: Instant, now: Instant, charged: usize) {
         if let Some(budget) = &self.budget {
             budget.refund(charged);
         }

@@ -20,13 +20,13 @@ pub(crate) struct Volume {
 }
 
 impl Volume {
-    pub(crate) fn add(&mut self, other: &Self) {
+    fn add(&mut self, other: &Self) {
         self.traffic += other.traffic;
         self.payload += other.payload;
         self.batches += other.batches;
     }
 
-    pub(crate) fn since(&self, before: &Self) -> Self {
+    pub(super) fn since(&self, before: &Self) -> Self {
         Self {
             traffic: self.traffic - before.traffic,
             payload: self.payload - before.payload,
@@ -62,7 +62,7 @@ impl Default for Interval {
 }
 
 impl Interval {
-    pub(crate) fn new(latencies: Latencies) -> Self {
+    pub(super) fn new(latencies: Latencies) -> Self {
         Self {
             counts: Counts::default(),
             errors: 0,

@@ -11,7 +11,7 @@ const SAMPLE: u64 = 4;
 const SURPLUS_PART: u64 = 4;
 
 /// The records that worker `index` asks for. One worker's look is enough, and a cache keeps what it likes.
-pub(crate) fn sought(config: &Config, index: usize) -> Vec<u64> {
+pub(super) fn sought(config: &Config, index: usize) -> Vec<u64> {
     let mut sought = Vec::new();
     if config.cache || config.position.client > 0 || index > 0 {
         return sought;

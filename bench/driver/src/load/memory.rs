@@ -11,70 +11,70 @@ use crate::load::step::{Step, StepKind};
 
 /// A write of a listed record, whose history is recorded.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RecordedWrite {
-    pub(crate) index: u32,
-    pub(crate) sequence: u64,
+pub(super) struct RecordedWrite {
+    pub(super) index: u32,
+    pub(super) sequence: u64,
 }
 
 /// The version that a step has read; 0 for a miss.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct VersionRead {
-    pub(crate) index: usize,
-    pub(crate) version: u64,
+pub(super) struct VersionRead {
+    pub(super) index: usize,
+    pub(super) version: u64,
 }
 
 /// A frame that was written.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Frame {
+pub(super) struct Frame {
     /// Steps up to its end.
-    pub(crate) end: usize,
-    pub(crate) written: Instant,
+    pub(super) end: usize,
+    pub(super) written: Instant,
     /// What is kept of its writes until they are acknowledged.
-    pub(crate) write_floor: Floor,
+    pub(super) write_floor: Floor,
 }
 
 /// The memory of a request, used again and again: an ended one leaves it to the next.
 ///
 /// A written operation takes 16 bytes, its step and its key's hash, unless a check needs more.
 #[derive(Debug, Default)]
-pub(crate) struct RequestMemory {
+pub(super) struct RequestMemory {
     /// In send order: those of one partition stand together, in the order in which they were asked.
-    pub(crate) steps: Vec<Step>,
+    pub(super) steps: Vec<Step>,
     /// The hash of each written step's key, which the checksum of its value covers. Later entries mean nothing.
-    pub(crate) key_hashes: Vec<u64>,
+    pub(super) key_hashes: Vec<u64>,
     /// Where the request's gets are watched, of each step that was sent what a get of its record may not return.
-    pub(crate) floors: Vec<Floor>,
+    pub(super) floors: Vec<Floor>,
     /// Records whose writes were acknowledged since the last frame's end, and their floors.
-    pub(crate) acknowledged: Vec<(u64, Floor)>,
+    pub(super) acknowledged: Vec<(u64, Floor)>,
     /// Where records are deleted, of each step that was sent whether its record is there.
-    pub(crate) certainties: Vec<Certainty>,
+    pub(super) certainties: Vec<Certainty>,
     /// The steps that are sampled for the check of stale reads, in order.
-    pub(crate) sampled: Vec<usize>,
+    pub(super) sampled: Vec<usize>,
     /// Those that were answered since the last frame's end, each with the value that it read.
-    pub(crate) sampled_answers: Vec<(usize, Option<ValueId>)>,
+    pub(super) sampled_answers: Vec<(usize, Option<ValueId>)>,
     /// Ordered by index.
-    pub(crate) notes: Vec<RecordedWrite>,
-    pub(crate) frames: Vec<Frame>,
+    pub(super) notes: Vec<RecordedWrite>,
+    pub(super) frames: Vec<Frame>,
     /// The last result of [`frame_of`](Self::frame_of). Most answers belong to the same frame as the one before.
     found_frame: usize,
     /// The steps of `found_frame`.
     found_steps: Range<usize>,
     /// The versions that were read; in a request of conditional puts, one for each step.
-    pub(crate) versions: Vec<VersionRead>,
+    pub(super) versions: Vec<VersionRead>,
     /// A closed loop's: when the steps' operations began.
-    pub(crate) starts: StartTimes,
+    pub(super) starts: StartTimes,
     /// An open loop's: when each step was to arrive, in nanoseconds since the schedule's zero, or [`TAKEN`].
-    pub(crate) intended: Vec<u64>,
+    pub(super) intended: Vec<u64>,
     /// An open loop's: steps whose answers came since the last frame's end.
-    pub(crate) fresh: Vec<u32>,
+    pub(super) fresh: Vec<u32>,
     /// With `--in-flight`: the number of operations, where a read-modify-write is one.
-    pub(crate) charged: usize,
+    pub(super) charged: usize,
     /// Present once a write was sent, until the request is answered or a write is refused.
-    pub(crate) ticket: Option<Ticket>,
+    pub(super) ticket: Option<Ticket>,
 }
 
 /// In the place of a step's time once its latency was noted.
-pub(crate) const TAKEN: u64 = u64::MAX;
+pub(super) const TAKEN: u64 = u64::MAX;
 
 impl RequestMemory {
     /// Whether the request loads records.
@@ -130,7 +130,7 @@ impl RequestMemory {
     }
 
     /// Empties it, and keeps its capacity.
-    pub(crate) fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.steps.clear();
         self.versions.clear();
         self.starts.clear();
@@ -140,7 +140,7 @@ impl RequestMemory {
     }
 
     /// Replaces the steps by a put of this kind for each version that they have read.
-    pub(crate) fn keep_puts(&mut self, kind: StepKind) {
+    pub(super) fn keep_puts(&mut self, kind: StepKind) {
         self.versions.sort_unstable_by_key(|read| read.index);
         for (place, read) in self.versions.iter().enumerate() {
             self.steps[place] = self.steps[read.index].with_kind(kind);

@@ -8,7 +8,7 @@ use batchkv_report::measurement::counts::Offered;
 use crate::load::schedule::Schedule;
 
 /// When a task's operations begin.
-pub(crate) enum Pacing {
+pub(super) enum Pacing {
     /// As soon as their window has a free slot.
     Closed,
     /// When they arrive, whether their window has a free slot or not.
@@ -17,7 +17,7 @@ pub(crate) enum Pacing {
 
 /// An open loop's arrivals, on the clock. None is ever skipped: who comes late takes them late, with the
 /// times for which they were intended.
-pub(crate) struct Open {
+pub(super) struct Open {
     schedule: Schedule,
     /// Zero of the schedule.
     begin: Instant,
@@ -29,16 +29,16 @@ pub(crate) struct Open {
 
 /// Arrivals that were taken and not yet accounted for.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct NewArrivals {
-    pub(crate) operations: usize,
+pub(super) struct NewArrivals {
+    pub(super) operations: usize,
     /// Those of the measured window.
-    pub(crate) of_window: u64,
+    pub(super) of_window: u64,
     /// When they arrived, since the schedule's zero, all together; before the window counts as at its begin.
     sum_nanos: u128,
 }
 
 impl Open {
-    pub(crate) fn new(schedule: Schedule, begin: Instant, linger: Duration) -> Self {
+    pub(super) fn new(schedule: Schedule, begin: Instant, linger: Duration) -> Self {
         Self {
             schedule,
             begin,
@@ -49,14 +49,14 @@ impl Open {
     }
 
     /// The measured window is this, or has become it.
-    pub(crate) fn measure(&mut self, window: Option<(Instant, Instant)>) {
+    pub(super) fn measure(&mut self, window: Option<(Instant, Instant)>) {
         self.window = window;
     }
 
     /// Takes the next arrival, if it is due, and gives the time for which it was intended, in nanoseconds
     /// since [`begin`](Self::begin).
     #[inline]
-    pub(crate) fn take(&mut self, now: Instant) -> Option<u64> {
+    pub(super) fn take(&mut self, now: Instant) -> Option<u64> {
         let intended = self.begin + self.schedule.next();
         if intended > now || self.is_behind(intended) {
             return None;
@@ -78,12 +78,12 @@ impl Open {
     }
 
     /// How long a batch may wait to be full.
-    pub(crate) fn linger(&self) -> Duration {
+    pub(super) fn linger(&self) -> Duration {
         self.linger
     }
 
     /// Zero of the schedule.
-    pub(crate) fn begin(&self) -> Instant {
+    pub(super) fn begin(&self) -> Instant {
         self.begin
     }
 
@@ -99,7 +99,7 @@ impl Open {
     }
 
     /// Whether nothing more arrives.
-    pub(crate) fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         self.is_behind(self.begin + self.schedule.next())
     }
 
@@ -117,7 +117,7 @@ impl Open {
 
     /// What was taken since the last time, and how long before `now` that arrived, all together in
     /// nanoseconds of the window.
-    pub(crate) fn take_fresh(&mut self, now: Instant) -> (NewArrivals, u128) {
+    pub(super) fn take_fresh(&mut self, now: Instant) -> (NewArrivals, u128) {
         let fresh = mem::take(&mut self.fresh);
         let since = self.clipped(now).saturating_duration_since(self.begin);
         let until_now = since.as_nanos() * fresh.operations as u128;
@@ -126,7 +126,7 @@ impl Open {
 
     /// Gives up what has not been taken of the arrivals before the window's end: `each` gets when they
     /// were to arrive, and how many.
-    pub(crate) fn give_up(&mut self, now: Instant, mut each: impl FnMut(Instant, u64)) {
+    pub(super) fn give_up(&mut self, now: Instant, mut each: impl FnMut(Instant, u64)) {
         let Some((_, end)) = self.window else { return };
         let begin = self.begin;
         let mut passed = Vec::new();
@@ -142,7 +142,7 @@ impl Open {
 
     /// When a buffer was ready to be sent whose first operation arrived at `first`, and whose last one,
     /// if that made it full, at `last`; in nanoseconds since [`begin`](Self::begin).
-    pub(crate) fn ready(&self, first: u64, last: Option<u64>) -> u64 {
+    pub(super) fn ready(&self, first: u64, last: Option<u64>) -> u64 {
         let overdue = first + self.linger.as_nanos() as u64;
         last.map_or(overdue, |last| last.min(overdue))
     }
@@ -150,7 +150,7 @@ impl Open {
     /// Whom the operations of a buffer that was `ready` have waited for, if they arrived in the window: those that joined it
     /// later, since they arrived. Until `unblocked_at` too many were unanswered, and from there to `now` the client itself
     /// was late. Times without a type are nanoseconds since [`begin`](Self::begin).
-    pub(crate) fn waits(
+    pub(super) fn waits(
         &self,
         intended: impl Iterator<Item = u64>,
         ready: u64,
@@ -178,18 +178,18 @@ impl Open {
     }
 
     /// Whether a buffer whose first operation arrived at `first` has waited long enough.
-    pub(crate) fn is_overdue(&self, first: Option<u64>, now: Instant) -> bool {
+    pub(super) fn is_overdue(&self, first: Option<u64>, now: Instant) -> bool {
         first.is_some_and(|first| self.instant(first) + self.linger <= now)
     }
 
     /// An instant from nanoseconds since [`begin`](Self::begin).
-    pub(crate) fn instant(&self, nanos: u64) -> Instant {
+    pub(super) fn instant(&self, nanos: u64) -> Instant {
         self.begin + Duration::from_nanos(nanos)
     }
 
     /// When there will be something to do, if there will: an open buffer is overdue, or may be full. `firsts`
     /// are the begins of the buffers that are not overdue, and the fullest buffer misses `missing_steps`.
-    pub(crate) fn wake(
+    pub(super) fn wake(
         &self,
         firsts: impl Iterator<Item = u64>,
         missing_steps: usize,

@@ -18,7 +18,7 @@ const TICK: Duration = Duration::from_micros(50);
 
 /// The alarms of a worker's tasks, on one timer of the system.
 #[derive(Debug)]
-pub(crate) struct PreciseTimer {
+pub(super) struct PreciseTimer {
     timer: AsyncFd<Timer>,
     /// By instant, and by a number that is each alarm's own.
     waiting: RefCell<BTreeMap<(Instant, u64), Waker>>,
@@ -41,7 +41,7 @@ impl PreciseTimer {
     ///
     /// # Errors
     /// When the system gives no timer.
-    pub(crate) fn new() -> io::Result<Self> {
+    pub(super) fn new() -> io::Result<Self> {
         let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
         let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, flags)?;
         #[expect(
@@ -58,7 +58,7 @@ impl PreciseTimer {
     }
 
     /// Lets alarms go off, for as long as it is polled.
-    pub(crate) async fn run(&self) {
+    pub(super) async fn run(&self) {
         while let Ok(mut ready) = self.timer.readable().await {
             ready.clear_ready();
             // How often it went off is of no interest, nor that it was set anew meanwhile.
@@ -93,7 +93,7 @@ impl PreciseTimer {
     }
 
     /// Waits until `instant`. It also yields if that has passed, so that the connections run.
-    pub(crate) async fn wait(&self, instant: Instant) {
+    pub(super) async fn wait(&self, instant: Instant) {
         let key = (instant, self.numbers.replace(self.numbers.get() + 1));
         let _alarm = Alarm { timer: self, key };
         let mut is_set = false;

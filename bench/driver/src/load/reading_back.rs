@@ -18,7 +18,7 @@ const EXPIRED_RECORDS: u64 = 256;
 impl Worker {
     /// Lets tasks read back what was written, and gives the records: of an audit all that it covers, else about so many,
     /// with the hottest.
-    pub(crate) fn begin_reading_back(&self, most: usize) -> Vec<u64> {
+    pub(super) fn begin_reading_back(&self, most: usize) -> Vec<u64> {
         self.send_again(true);
         self.mark_over(clock::now(), true);
         let mut records = match self.audited() {
@@ -91,14 +91,14 @@ impl Worker {
 
     /// Notes which writes are over by `now`.
     #[inline]
-    pub(crate) fn mark_over(&self, now: Instant, is_last: bool) {
+    pub(super) fn mark_over(&self, now: Instant, is_last: bool) {
         let next = self.writer.borrow().next_sequence();
         let below = self.witness.borrow().over_below(next);
         self.ends.borrow_mut().mark(now, below, is_last);
     }
 
     /// Hands the sample to the recorder, and tells its ledger when the worker's writes were over.
-    pub(crate) fn settle_ledger(&self) {
+    pub(super) fn settle_ledger(&self) {
         self.mark_over(clock::now(), true);
         let Some(recorder) = self.recorder() else {
             return;

@@ -43,10 +43,10 @@ use crate::load::worker::Worker;
 use crate::load::worker_stats::{Stage, StatsDelta};
 
 /// Sends a request over the connection of this number.
-pub(crate) type Submit = Box<dyn FnOnce(usize, Request)>;
+pub(super) type Submit = Box<dyn FnOnce(usize, Request)>;
 
 /// A request on its way.
-pub(crate) struct Request {
+pub(super) struct Request {
     worker: Rc<Worker>,
     inflight: Rc<InflightWindow>,
     queued: Instant,
@@ -61,13 +61,13 @@ pub(crate) struct Request {
     /// Present if conditional puts or fills may follow.
     submit: Option<Submit>,
     /// Present if it has left with a wave.
-    pub(crate) wave: Option<WaveTicket>,
+    pub(super) wave: Option<WaveTicket>,
 }
 
 impl Request {
     /// A request of the steps in `memory` for the server of `inflight`, which was ready to be sent at `ready`.
     /// Operations that arrived by a schedule did so in time since `schedule_begin`.
-    pub(crate) fn new(
+    pub(super) fn new(
         worker: Rc<Worker>,
         inflight: Rc<InflightWindow>,
         memory: RequestMemory,
@@ -91,7 +91,7 @@ impl Request {
     }
 
     /// A request that was asked for at `asked`, and whose operations are drawn when it is written.
-    pub(crate) fn lazy(
+    pub(super) fn lazy(
         worker: Rc<Worker>,
         inflight: Rc<InflightWindow>,
         lazy: LazyGeneration,
@@ -105,7 +105,7 @@ impl Request {
     }
 
     /// Lets conditional puts or fills follow the answers. They leave through `submit`.
-    pub(crate) fn allow_puts(&mut self, submit: Submit) {
+    pub(super) fn allow_puts(&mut self, submit: Submit) {
         self.submit = Some(submit);
         self.checker.follow_up = FollowUp::Planned;
     }

@@ -16,7 +16,7 @@ const PASSED_GROUPS: u64 = 1000;
 
 /// One task's arrivals.
 #[derive(Debug, Clone)]
-pub(crate) struct Schedule {
+pub(super) struct Schedule {
     arrivals: Arrivals,
     random: Random,
     gap_nanos: f64,
@@ -29,7 +29,7 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     /// The arrivals of task `task` of `tasks` of client `client`; no two share their random gaps.
-    pub(crate) fn new(offer: &OfferedLoad, task: u32, tasks: u32, seed: u64, client: u32) -> Self {
+    pub(super) fn new(offer: &OfferedLoad, task: u32, tasks: u32, seed: u64, client: u32) -> Self {
         let gap_nanos = 1e9 * f64::from(tasks) / offer.ops_per_sec;
         let mut schedule = Self {
             arrivals: offer.arrivals,
@@ -47,18 +47,18 @@ impl Schedule {
     }
 
     /// When the next operation arrives.
-    pub(crate) fn next(&self) -> Duration {
+    pub(super) fn next(&self) -> Duration {
         Duration::from_nanos(self.next_nanos as u64)
     }
 
     /// About when the `count`th operation from now arrives, the next one being the first.
-    pub(crate) fn later(&self, count: usize) -> Duration {
+    pub(super) fn later(&self, count: usize) -> Duration {
         let between = self.gap_nanos * count.saturating_sub(1) as f64;
         Duration::from_nanos((self.next_nanos + between) as u64)
     }
 
     /// Takes the next arrival.
-    pub(crate) fn advance(&mut self) {
+    pub(super) fn advance(&mut self) {
         self.count += 1;
         self.next_nanos = match self.arrivals {
             Arrivals::Constant => self.first_nanos + self.count as f64 * self.gap_nanos,
@@ -69,7 +69,7 @@ impl Schedule {
     /// Passes over the arrivals before `until`, evenly in groups: `each` gets when a group's middle arrives
     /// and how many are in it. Of so many Poisson arrivals that counting them would take long it is the expected
     /// number.
-    pub(crate) fn pass(&mut self, until: Duration, mut each: impl FnMut(Duration, u64)) {
+    pub(super) fn pass(&mut self, until: Duration, mut each: impl FnMut(Duration, u64)) {
         let until_nanos = until.as_nanos() as f64;
         let expected = (until_nanos - self.next_nanos) / self.gap_nanos;
         if self.arrivals == Arrivals::Poisson && expected < EACH_PASSED_MAX {

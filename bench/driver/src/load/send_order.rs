@@ -15,7 +15,7 @@ const UNSEEN: u32 = u32::MAX;
 
 /// The order of one request after the other, with memory that they reuse.
 #[derive(Default)]
-pub(crate) struct SendOrder {
+pub(super) struct SendOrder {
     grouping: Grouping,
     /// The first class of each partition.
     first_classes: Vec<u32>,
@@ -28,7 +28,7 @@ pub(crate) struct SendOrder {
 
 impl SendOrder {
     /// Finds the steps' classes. Each of the `partitions` that occurs gets `parts` classes, a power of two.
-    pub(crate) fn classify(&mut self, steps: &[Step], partitions: u32, parts: u32) {
+    pub(super) fn classify(&mut self, steps: &[Step], partitions: u32, parts: u32) {
         self.first_classes.clear();
         self.first_classes.resize(partitions as usize, UNSEEN);
         let (first_classes, mut class_count) = (&mut self.first_classes[..], 0);
@@ -45,7 +45,7 @@ impl SendOrder {
     }
 
     /// Moves the classified steps and their times into `memory`, class by class. Steps of one class keep their order.
-    pub(crate) fn arrange(
+    pub(super) fn arrange(
         &mut self,
         steps: &mut Vec<Step>,
         intended: &[u64],

@@ -75,7 +75,7 @@ impl ServerRegistry {
     }
 
     /// The servers are members of a cluster, and the one at `place` is called so in maps.
-    pub(crate) fn met(&self, place: usize, number: u32) {
+    pub(super) fn met(&self, place: usize, number: u32) {
         self.is_of_cluster.store(true, Ordering::Relaxed);
         let mut servers = self.servers();
         // Of two hosts that are the same server, the first counts.
@@ -87,7 +87,7 @@ impl ServerRegistry {
     }
 
     /// A map says that these servers are there.
-    pub(crate) fn named(&self, told: &[(u32, String)]) {
+    pub(super) fn named(&self, told: &[(u32, String)]) {
         let mut servers = self.servers();
         for (number, address) in told {
             let known = servers
@@ -110,7 +110,7 @@ impl ServerRegistry {
     }
 
     /// The newest entries that the client has seen, of so many partitions.
-    pub(crate) fn newest(&self, partitions: u32) -> Arc<[AtomicU64]> {
+    pub(super) fn newest(&self, partitions: u32) -> Arc<[AtomicU64]> {
         let unseen = || (0..partitions).map(|_| AtomicU64::new(0)).collect();
         Arc::clone(self.newest.get_or_init(unseen))
     }

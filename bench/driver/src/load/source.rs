@@ -22,7 +22,7 @@ const DRAWN_AHEAD: usize = 32;
 const _: () = assert!(DRAWN_AHEAD <= FormattedKeys::KEYS_MAX);
 
 /// The closing part of a run: its tasks a worker, the operations of each, and those in a batch.
-pub(crate) const CLOSING_TASKS: usize = 2;
+pub(super) const CLOSING_TASKS: usize = 2;
 const CLOSING_OPERATIONS: usize = 4096;
 const CLOSING_BATCH_SIZE: usize = 8;
 /// Without histories the closing part only looks for stale reads, with fewer operations per round on the first records.
@@ -34,7 +34,7 @@ const CALIBRATION_STREAM: u64 = 1 << 32;
 
 /// Where a task's operations come from.
 #[derive(Clone)]
-pub(crate) enum Source {
+pub(super) enum Source {
     /// The records of the worker's share, which its tasks divide among them; ends.
     Load(Rc<RefCell<LoadOrder>>),
     /// The same for counters, with the step that resets or reads each.
@@ -49,13 +49,13 @@ pub(crate) enum Source {
 
 /// Gets and puts of random records from a list.
 #[derive(Clone)]
-pub(crate) struct MixedSteps {
+pub(super) struct MixedSteps {
     records: Vec<u64>,
     put_share: f64,
     random: Random,
     /// The operations that are left.
     operations: usize,
-    pub(crate) batch_size: usize,
+    pub(super) batch_size: usize,
 }
 
 impl Iterator for MixedSteps {
@@ -75,12 +75,12 @@ impl Iterator for MixedSteps {
 }
 
 impl Source {
-    pub(crate) fn gets(kind: StepKind, records: Vec<u64>) -> Self {
+    pub(super) fn gets(kind: StepKind, records: Vec<u64>) -> Self {
         Self::Gets(kind, Rc::new(RefCell::new(records.into_iter())))
     }
 
     /// The stream of the warm-up; the measured one takes its place with the window's start.
-    pub(crate) fn warm_up(worker: &Worker, task: u32) -> Self {
+    pub(super) fn warm_up(worker: &Worker, task: u32) -> Self {
         let identity = Identity {
             seed: worker.seed,
             client: worker.client,
@@ -97,7 +97,7 @@ impl Source {
     }
 
     /// The operations that are left, unless the source is endless.
-    pub(crate) fn left(&self) -> Option<usize> {
+    pub(super) fn left(&self) -> Option<usize> {
         match self {
             Self::Load(order) | Self::Counters(_, order) => Some(order.borrow().len()),
             Self::Run(_) => None,
@@ -107,7 +107,7 @@ impl Source {
     }
 
     /// One batch for each server, with the workload's share of writes. The workload's streams stay untouched.
-    pub(crate) fn calibration(config: &Config, task: u32, batch_size: usize) -> Self {
+    pub(super) fn calibration(config: &Config, task: u32, batch_size: usize) -> Self {
         let client = config.position.client.into();
         let mut random = Random::new(&[
             config.seed,
@@ -144,7 +144,7 @@ impl Source {
     }
 
     /// Half gets and half puts of the hottest records. The batches are few and small, so that most operations have an order.
-    pub(crate) fn closing(config: &Config, worker: &Worker, task: u32, round: u64) -> Self {
+    pub(super) fn closing(config: &Config, worker: &Worker, task: u32, round: u64) -> Self {
         let hottest = worker.recorder().and_then(|it| it.borrow().hottest());
         let first = 0..worker.spec.records().min(SHORT_CLOSING_RECORDS);
         let (records, operations) = match hottest {
@@ -177,7 +177,7 @@ pub(crate) struct TaskStream {
 
 impl TaskStream {
     /// The measured window's stream takes the warm-up's place, once it has begun.
-    pub(crate) fn enter_window(&mut self, worker: &Worker) {
+    pub(super) fn enter_window(&mut self, worker: &Worker) {
         if self.identity.phase == Phase::WarmUp && worker.stage() != Stage::WarmUp {
             self.identity.phase = Phase::Run;
             self.stream = Stream::new(&worker.spec, self.identity);
@@ -185,7 +185,7 @@ impl TaskStream {
     }
 
     /// Asks for operations until a buffer is full, or for `operations_max` of them.
-    pub(crate) fn fill(
+    pub(super) fn fill(
         &mut self,
         worker: &Worker,
         buffers: &mut [Buffer],
@@ -254,7 +254,7 @@ impl TaskStream {
 
     /// Fills `steps` with those of a request whose server is known: `full_steps`, or one more where an operation may be
     /// two. Gives how many operations they are.
-    pub(crate) fn draw_steps(
+    pub(super) fn draw_steps(
         &mut self,
         worker: &Worker,
         steps: &mut Vec<Step>,
@@ -282,7 +282,7 @@ impl TaskStream {
     }
 
     /// Asks for operations that are due at `now` until a buffer is full, or for `operations_max` of them.
-    pub(crate) fn fill_due(
+    pub(super) fn fill_due(
         &mut self,
         worker: &Worker,
         buffers: &mut [Buffer],

@@ -14,7 +14,7 @@ const EXACT_NANOS_MIN: u64 = 1000;
 
 /// The operations' starts, in their order.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct StartTimes {
+pub(super) struct StartTimes {
     /// The first start.
     first: Option<Instant>,
     spans: Vec<Span>,
@@ -35,13 +35,13 @@ struct Span {
 
 impl StartTimes {
     /// Forgets all, and keeps its capacity.
-    pub(crate) fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         (self.first, self.left) = (None, 0);
         self.spans.clear();
     }
 
     /// Adds so many operations that began evenly spread between two instants, behind all before.
-    pub(crate) fn add(&mut self, from: Instant, to: Instant, operations: usize) {
+    pub(super) fn add(&mut self, from: Instant, to: Instant, operations: usize) {
         if operations == 0 {
             return;
         }
@@ -75,7 +75,7 @@ impl StartTimes {
 
     /// Takes so many of the operations, from all spans alike, because answers come in the order of
     /// partitions; [`groups`](Self::groups) tells of them.
-    pub(crate) fn take(&mut self, operations: u64) {
+    pub(super) fn take(&mut self, operations: u64) {
         let mut left = self.left;
         let mut wanted = operations.min(left);
         self.left -= wanted;
@@ -94,7 +94,7 @@ impl StartTimes {
     /// The times from the starts that were taken last until `end`, in groups that each span at most one of
     /// `parts` of the longest time in them, or a microsecond, as far as [`GROUPS_MAX`] allows: `each` gets the time from a
     /// group's middle, and how many are in it.
-    pub(crate) fn groups(&self, end: Instant, parts: u64, mut each: impl FnMut(Duration, u64)) {
+    pub(super) fn groups(&self, end: Instant, parts: u64, mut each: impl FnMut(Duration, u64)) {
         let Some(first) = self.first else { return };
         let end_nanos = end.saturating_duration_since(first).as_nanos() as u64;
         for span in self.spans.iter().filter(|span| span.taken > 0) {

@@ -9,7 +9,7 @@ use batchkv_report::measurement::counts::Kinds;
 /// What a step does, and what it counts as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum StepKind {
+pub(super) enum StepKind {
     /// A read.
     Get = 0,
     /// An update.
@@ -43,7 +43,7 @@ pub(crate) enum StepKind {
 impl StepKind {
     /// The plain operation that the step is, or counts as.
     #[inline]
-    pub(crate) fn operation(self) -> OperationKind {
+    pub(super) fn operation(self) -> OperationKind {
         match self {
             Self::Get
             | Self::ModifyGet
@@ -64,7 +64,7 @@ impl StepKind {
 
     /// The kind of the workload's operation that the step belongs to.
     #[inline]
-    pub(crate) fn part_of(self) -> Kind {
+    pub(super) fn part_of(self) -> Kind {
         match self {
             Self::Get | Self::CounterGet | Self::LeftoverGet | Self::SurveyGet => Kind::Read,
             Self::Update | Self::Load => Kind::Update,
@@ -79,18 +79,18 @@ impl StepKind {
 
     /// Whether it is a get whose value has no stamp of this run.
     #[inline]
-    pub(crate) fn is_unstamped(self) -> bool {
+    pub(super) fn is_unstamped(self) -> bool {
         self == Self::CounterGet || self.is_unverified()
     }
 
     /// Whether it is a get that may find any value.
     #[inline]
-    pub(crate) fn is_unverified(self) -> bool {
+    pub(super) fn is_unverified(self) -> bool {
         matches!(self, Self::LeftoverGet | Self::SurveyGet)
     }
 
     /// Counts an operation of this kind.
-    pub(crate) fn count(self, kinds: &mut Kinds) {
+    pub(super) fn count(self, kinds: &mut Kinds) {
         *match self.operation() {
             OperationKind::Put => &mut kinds.puts,
             OperationKind::Delete => &mut kinds.deletes,
@@ -118,7 +118,7 @@ impl From<Kind> for StepKind {
 
 /// One operation on the wire, in eight bytes. From the highest bit down: record (48 bits), partition (12) and kind (4).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Step {
+pub(super) struct Step {
     packed: u64,
 }
 
@@ -164,7 +164,7 @@ const _: () = {
 impl Step {
     /// A step on `record`, whose key lies in `partition`.
     #[inline(always)]
-    pub(crate) fn new(kind: StepKind, record: u64, partition: u32) -> Self {
+    pub(super) fn new(kind: StepKind, record: u64, partition: u32) -> Self {
         debug_assert!(record < 1 << RECORD_BITS);
         Self {
             packed: record << (PARTITION_BITS + KIND_BITS)
@@ -174,41 +174,41 @@ impl Step {
     }
 
     /// Another step on the same record.
-    pub(crate) fn with_kind(self, kind: StepKind) -> Self {
+    pub(super) fn with_kind(self, kind: StepKind) -> Self {
         Self::new(kind, self.record(), self.partition())
     }
 
     /// Whether it has this kind. It is faster than [`kind`](Self::kind).
     #[inline(always)]
-    pub(crate) fn is(self, kind: StepKind) -> bool {
+    pub(super) fn is(self, kind: StepKind) -> bool {
         self.packed % (1 << KIND_BITS) == kind as u64
     }
 
     #[inline]
-    pub(crate) fn record(self) -> u64 {
+    pub(super) fn record(self) -> u64 {
         self.packed >> (PARTITION_BITS + KIND_BITS)
     }
 
     #[inline]
-    pub(crate) fn partition(self) -> u32 {
+    pub(super) fn partition(self) -> u32 {
         (self.packed >> KIND_BITS) as u32 & ((1 << PARTITION_BITS) - 1)
     }
 
     /// Whether an operation is complete with this step; the first half of a pair is none of its own.
     #[inline]
-    pub(crate) fn is_operation(self) -> bool {
+    pub(super) fn is_operation(self) -> bool {
         self.kind() != StepKind::ModifyGet
     }
 
     #[inline]
-    pub(crate) fn kind(self) -> StepKind {
+    pub(super) fn kind(self) -> StepKind {
         KINDS[self.packed as usize % KINDS.len()]
     }
 }
 
 /// The key as the wire takes it.
 #[inline(always)]
-pub(crate) fn wire_key(key: &FormattedKey) -> Key<'_> {
+pub(super) fn wire_key(key: &FormattedKey) -> Key<'_> {
     match key.short() {
         Some((short, key_bytes)) => Key::padded(short, key_bytes),
         None => key.as_bytes().into(),

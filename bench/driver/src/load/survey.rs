@@ -25,7 +25,7 @@ pub(crate) struct UserRecords {
 }
 
 impl UserRecords {
-    pub(crate) fn add(&mut self, record: u64) {
+    pub(super) fn add(&mut self, record: u64) {
         self.merge(Self {
             count: 1,
             lowest: Some(record),
@@ -33,7 +33,7 @@ impl UserRecords {
         });
     }
 
-    pub(crate) fn add_unread(&mut self, record: u64) {
+    pub(super) fn add_unread(&mut self, record: u64) {
         self.add(record);
         self.has_unread = true;
     }

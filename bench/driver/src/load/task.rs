@@ -42,7 +42,7 @@ pub(crate) const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 const YIELD_STEPS: usize = 8192;
 
 /// One task.
-pub(crate) struct Task {
+pub(super) struct Task {
     worker: Rc<Worker>,
     links: Rc<WorkerConnections>,
     source: Source,
@@ -85,7 +85,7 @@ fn can_be_lazy(config: &Config, links: &WorkerConnections) -> bool {
 
 impl Task {
     /// Task number `task` of the client.
-    pub(crate) fn new(
+    pub(super) fn new(
         config: &Config,
         worker: Rc<Worker>,
         links: Rc<WorkerConnections>,
@@ -151,7 +151,7 @@ impl Task {
     }
 
     /// Goes on until the source or the extent ends or the worker stops, then waits for the last answers.
-    pub(crate) async fn run(mut self) {
+    pub(super) async fn run(mut self) {
         loop {
             let from = clock::now();
             let filled = self.fill(from);

@@ -12,42 +12,42 @@ use batchkv_workload::Kind;
 use crate::command::config::Config;
 
 /// An encoded increment, or a put with a time to live up to its value: four tags and a number.
-pub(crate) const HEAD_BYTES: usize = 12;
+pub(super) const HEAD_BYTES: usize = 12;
 /// The same with a version.
-pub(crate) const HEAD_BYTES_MAX: usize = HEAD_BYTES + 8;
+pub(super) const HEAD_BYTES_MAX: usize = HEAD_BYTES + 8;
 /// A record may expire this much early or late: servers read their clocks once for many operations, and leaders' clocks differ.
 const EXPIRY_TOLERANCE: Duration = Duration::from_millis(250);
 /// Records share this many slots for their last replaced version.
 const VERSION_SLOTS: usize = 1 << 14;
 
-pub(crate) struct UpdateState {
+pub(super) struct UpdateState {
     /// Whether the run has `--cache`.
-    pub(crate) is_cache: bool,
+    pub(super) is_cache: bool,
     /// Present with `--ttl`.
-    pub(crate) lifetime: Option<Lifetime>,
-    pub(crate) increment: [u8; HEAD_BYTES],
-    pub(crate) audit: RefCell<IncrementAudit>,
+    pub(super) lifetime: Option<Lifetime>,
+    pub(super) increment: [u8; HEAD_BYTES],
+    pub(super) audit: RefCell<IncrementAudit>,
     /// A put of the run, without its value.
-    pub(crate) put: Update<'static>,
+    pub(super) put: Update<'static>,
     /// A buffer to encode a conditional put.
-    pub(crate) head: RefCell<Vec<u8>>,
+    pub(super) head: RefCell<Vec<u8>>,
     /// Records with the versions that conditional puts have replaced. Empty if acknowledged writes may be lost.
     replaced: RefCell<Vec<(u64, u64)>>,
 }
 
 /// How long a record lives after a put.
-pub(crate) struct Lifetime {
-    pub(crate) put_head: [u8; HEAD_BYTES],
-    pub(crate) shortest: Duration,
-    pub(crate) longest: Duration,
+pub(super) struct Lifetime {
+    pub(super) put_head: [u8; HEAD_BYTES],
+    pub(super) shortest: Duration,
+    pub(super) longest: Duration,
     /// No client of the run wrote before this.
-    pub(crate) run_start: Instant,
+    pub(super) run_start: Instant,
     /// All clients' loads were acknowledged by then; `None` before that, and without a load.
-    pub(crate) loaded_by: Cell<Option<Instant>>,
+    pub(super) loaded_by: Cell<Option<Instant>>,
 }
 
 impl UpdateState {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(super) fn new(config: &Config) -> Self {
         let (spec, may_lose) = (&config.spec, config.levels.may_lose());
         let put = Update::put(&[]).expiry(spec.ttl().map_or(Expiry::Never, Expiry::after));
         let rounding = config.targets.first().and_then(Target::expiry_error);
@@ -76,7 +76,7 @@ impl UpdateState {
 
     /// Registers that a conditional put has replaced `version`. Returns whether another one did so before. Only version 0, of an
     /// absent record, can return.
-    pub(crate) fn replace_version(&self, record: u64, version: u64) -> bool {
+    pub(super) fn replace_version(&self, record: u64, version: u64) -> bool {
         let mut replaced = self.replaced.borrow_mut();
         let slot = replaced.get_mut(record as usize % VERSION_SLOTS);
         version != 0

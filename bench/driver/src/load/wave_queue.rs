@@ -16,7 +16,7 @@ use crate::load::cluster_stats::DEADLINE;
 const FULL_STEPS: usize = 1 << 15;
 
 /// The wave that gathers.
-pub(crate) struct WaveQueue<R> {
+pub(super) struct WaveQueue<R> {
     waves: Rc<RefCell<Waves>>,
     /// Each with the number of its steps.
     requests: Vec<(R, usize)>,
@@ -27,14 +27,14 @@ pub(crate) struct WaveQueue<R> {
 
 /// A request's place in a wave that has left.
 #[derive(Debug)]
-pub(crate) struct WaveTicket {
+pub(super) struct WaveTicket {
     waves: Rc<RefCell<Waves>>,
     wave: Wave,
     steps: usize,
 }
 
 impl<R> WaveQueue<R> {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             waves: Rc::new(RefCell::new(Waves::new(now.into(), DEADLINE))),
             requests: Vec::new(),
@@ -43,17 +43,17 @@ impl<R> WaveQueue<R> {
         }
     }
 
-    pub(crate) fn push(&mut self, request: R, steps: usize) {
+    pub(super) fn push(&mut self, request: R, steps: usize) {
         self.requests.push((request, steps));
         self.steps += steps;
     }
 
-    pub(crate) fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.steps >= FULL_STEPS
     }
 
     /// When the requests leave, with the `buffered` steps that are in no request yet. A time up to `now` means at once.
-    pub(crate) fn departure(&mut self, now: Instant, buffered: usize) -> Instant {
+    pub(super) fn departure(&mut self, now: Instant, buffered: usize) -> Instant {
         let gathered = self.steps + buffered;
         if gathered == 0 {
             return now;
@@ -66,7 +66,7 @@ impl<R> WaveQueue<R> {
     }
 
     /// Lets the requests leave.
-    pub(crate) fn take(&mut self, now: Instant) -> impl Iterator<Item = (R, WaveTicket)> {
+    pub(super) fn take(&mut self, now: Instant) -> impl Iterator<Item = (R, WaveTicket)> {
         let wave = self.waves.borrow_mut().leave(now.into(), self.steps);
         self.steps = 0;
         self.since = None;
@@ -80,7 +80,7 @@ impl<R> WaveQueue<R> {
 
 impl WaveTicket {
     /// The request has ended.
-    pub(crate) fn end(self, now: Instant) {
+    pub(super) fn end(self, now: Instant) {
         self.waves
             .borrow_mut()
             .answer(now.into(), self.wave, self.steps);

@@ -50,59 +50,59 @@ const WATCHED_ALL_BELOW: usize = 256;
 const WATCH_STREAM: u64 = 0x7761_7463;
 
 /// One worker.
-pub(crate) struct Worker {
-    pub(crate) spec: Spec,
+pub(super) struct Worker {
+    pub(super) spec: Spec,
     targets: Vec<Target>,
     has_bridge: bool,
     /// For another store with members: the member of each connection.
-    pub(crate) members_in_use: Vec<MemberInUse>,
+    pub(super) members_in_use: Vec<MemberInUse>,
     /// Present in a run with events.
-    pub(crate) fault_log: Option<RefCell<FaultLog>>,
-    pub(crate) unsettled_loads: Arc<UnsettledLoads>,
+    pub(super) fault_log: Option<RefCell<FaultLog>>,
+    pub(super) unsettled_loads: Arc<UnsettledLoads>,
     /// Present where the servers are members of a cluster.
-    pub(crate) cluster: Option<Rc<ClusterStats>>,
+    pub(super) cluster: Option<Rc<ClusterStats>>,
     /// Who owns which partition, as the connections learn it.
-    pub(crate) routes: Arc<RoutingTable>,
+    pub(super) routes: Arc<RoutingTable>,
     /// What the worker's connections have moved, all together.
     traffic: Box<dyn Fn() -> Traffic>,
-    pub(crate) seed: u64,
-    pub(crate) client: u32,
-    pub(crate) run: u16,
-    pub(crate) verify: bool,
+    pub(super) seed: u64,
+    pub(super) client: u32,
+    pub(super) run: u16,
+    pub(super) verify: bool,
     /// Operations arrive by a schedule, at which tasks are woken.
-    pub(crate) timer: Option<Rc<PreciseTimer>>,
-    pub(crate) writer: RefCell<Writer>,
+    pub(super) timer: Option<Rc<PreciseTimer>>,
+    pub(super) writer: RefCell<Writer>,
     /// Names its values, with the run.
-    pub(crate) writer_number: u16,
-    pub(crate) witness: RefCell<StaleReadDetector>,
-    pub(crate) sample: RefCell<ReadSample>,
+    pub(super) writer_number: u16,
+    pub(super) witness: RefCell<StaleReadDetector>,
+    pub(super) sample: RefCell<ReadSample>,
     /// Which requests are watched.
     watch: RefCell<Random>,
     /// The client's, where records are deleted and nobody else deletes.
-    pub(crate) presence: Option<Arc<Presence>>,
+    pub(super) presence: Option<Arc<Presence>>,
     /// Whether records are deleted.
-    pub(crate) deletes: bool,
+    pub(super) deletes: bool,
     /// Whether every get must find its record, unless that has expired.
-    pub(crate) has_every_record: bool,
+    pub(super) has_every_record: bool,
     /// The steps outside the workload that have an unknown outcome, and so must be repeated.
-    pub(crate) failed_steps: RefCell<Vec<Step>>,
-    pub(crate) inserts: RefCell<Inserts>,
+    pub(super) failed_steps: RefCell<Vec<Step>>,
+    pub(super) inserts: RefCell<Inserts>,
     pub(super) updates: UpdateState,
     /// Present with --check-linearizability, in an audit, and once what was written is read back.
-    pub(crate) recorder: OnceCell<RefCell<Recorder>>,
+    pub(super) recorder: OnceCell<RefCell<Recorder>>,
     /// When its writes were over.
-    pub(crate) ends: RefCell<WriteWatermarks>,
+    pub(super) ends: RefCell<WriteWatermarks>,
     /// Batches so far.
     batches: Cell<u32>,
-    pub(crate) stats: RefCell<WorkerStats>,
+    pub(super) stats: RefCell<WorkerStats>,
     /// Bytes of keys and values, written and read.
     payload: Cell<Traffic>,
     /// Memory of ended requests.
-    pub(crate) spare: RefCell<Vec<RequestMemory>>,
+    pub(super) spare: RefCell<Vec<RequestMemory>>,
     /// A buffer for what is drawn for a request that is about to be written.
-    pub(crate) drawn: RefCell<Vec<Step>>,
+    pub(super) drawn: RefCell<Vec<Step>>,
     /// A buffer for the keys that are being placed or written.
-    pub(crate) keys: RefCell<FormattedKeys>,
+    pub(super) keys: RefCell<FormattedKeys>,
     /// What became unknown on each connection.
     unknown: RefCell<Vec<Kinds>>,
     /// Whether a server's loss was told: its connections are lost together.
@@ -111,7 +111,7 @@ pub(crate) struct Worker {
     last_server: usize,
     order: RefCell<SendOrder>,
     /// Whether answers may refer to an equal one in their frame.
-    pub(crate) takes_references: bool,
+    pub(super) takes_references: bool,
     stopping: Cell<bool>,
     reading_back: Cell<bool>,
     report: UnboundedSender<Message>,
@@ -120,7 +120,7 @@ pub(crate) struct Worker {
 
 impl Worker {
     /// Worker `index` in the run of this id. Its connections update `routes`.
-    pub(crate) fn new(
+    pub(super) fn new(
         config: &Config,
         run: u64,
         index: usize,
@@ -190,7 +190,7 @@ impl Worker {
     /// The server that a partition's operations are sent to. One that is none of the run's cannot be: then
     /// another refuses them, which ends in the results.
     #[inline]
-    pub(crate) fn owner(&self, partition: u32) -> usize {
+    pub(super) fn owner(&self, partition: u32) -> usize {
         match self.last_server {
             0 => 0,
             last => (self.ownership(partition).owner as usize).min(last),
@@ -198,35 +198,35 @@ impl Worker {
     }
 
     #[inline]
-    pub(crate) fn epoch(&self, partition: u32) -> u64 {
+    pub(super) fn epoch(&self, partition: u32) -> u64 {
         self.ownership(partition).epoch
     }
 
     #[inline]
-    pub(crate) fn value_bytes(&self, record: u64, stamp: Stamp) -> usize {
+    pub(super) fn value_bytes(&self, record: u64, stamp: Stamp) -> usize {
         self.spec.value_sizes().bytes(record, stamp)
     }
 
     /// Whether a value has the length that the workload gives it. One without a stamp is too short for one.
     #[inline]
-    pub(crate) fn has_length(&self, record: u64, stamp: Option<Stamp>, value: &[u8]) -> bool {
+    pub(super) fn has_length(&self, record: u64, stamp: Option<Stamp>, value: &[u8]) -> bool {
         match stamp {
             Some(stamp) => self.value_bytes(record, stamp) == value.len(),
             None => self.spec.has_short_values(),
         }
     }
 
-    pub(crate) fn stage(&self) -> Stage {
+    pub(super) fn stage(&self) -> Stage {
         self.stats.borrow().stage()
     }
 
     /// Whether operations arrive by a schedule.
-    pub(crate) fn is_open_loop(&self) -> bool {
+    pub(super) fn is_open_loop(&self) -> bool {
         self.timer.is_some()
     }
 
     /// Waits until `instant`, which an open loop's tasks do.
-    pub(crate) async fn timer(&self, instant: Instant) {
+    pub(super) async fn timer(&self, instant: Instant) {
         match &self.timer {
             Some(timer) => timer.wait(instant).await,
             None => pending().await,
@@ -234,13 +234,13 @@ impl Worker {
     }
 
     /// Whether tasks send nothing any more.
-    pub(crate) fn is_stopping(&self) -> bool {
+    pub(super) fn is_stopping(&self) -> bool {
         self.stopping.get()
     }
 
     /// Moves steps into `memory`, grouped by partition. With references the steps on a record also stand together, as far as a
     /// class for each step achieves that. An open loop's have a time each, `intended`. What is left in both means nothing.
-    pub(crate) fn group(
+    pub(super) fn group(
         &self,
         steps: &mut Vec<Step>,
         intended: &mut Vec<u64>,
@@ -268,7 +268,7 @@ impl Worker {
     }
 
     /// Takes note that a batch is about to be queued.
-    pub(crate) fn sending(&self) -> SentBatch {
+    pub(super) fn sending(&self) -> SentBatch {
         let batch = self.batches.get();
         self.batches.set(batch.wrapping_add(1));
         SentBatch {
@@ -278,19 +278,19 @@ impl Worker {
     }
 
     /// Whether the gets of a request of so many operations are compared with the worker's own writes.
-    pub(crate) fn watches(&self, operations: usize) -> bool {
+    pub(super) fn watches(&self, operations: usize) -> bool {
         operations < WATCHED_ALL_BELOW
             || self.is_reading_back()
             || self.watch.borrow_mut().below(WATCHED_ONE_IN) == 0
     }
 
     /// The value of this worker's write with that sequence.
-    pub(crate) fn value_id(&self, sequence: u64) -> ValueId {
+    pub(super) fn value_id(&self, sequence: u64) -> ValueId {
         ValueId::new(self.writer.borrow().loaded().writer, sequence)
     }
 
     /// Lets tasks send again, behind the window: nothing of it is counted in a second.
-    pub(crate) fn begin_closing(&self) {
+    pub(super) fn begin_closing(&self) {
         self.send_again(false);
         self.sample.borrow_mut().is_closing = true;
         if let Some(recorder) = self.recorder() {
@@ -299,7 +299,7 @@ impl Worker {
     }
 
     /// Lets tasks send behind the window's end; what they read back is to be the newest.
-    pub(crate) fn send_again(&self, reads_back: bool) {
+    pub(super) fn send_again(&self, reads_back: bool) {
         self.stopping.set(false);
         self.reading_back.set(reads_back);
         if let Some(cluster) = &self.cluster {
@@ -309,12 +309,12 @@ impl Worker {
 
     /// What is recorded, if anything is.
     #[inline(always)]
-    pub(crate) fn recorder(&self) -> Option<&RefCell<Recorder>> {
+    pub(super) fn recorder(&self) -> Option<&RefCell<Recorder>> {
         self.recorder.get()
     }
 
     /// The number of the server that answers on this connection, for a history. A bridge does not tell which server it asked.
-    pub(crate) fn member(&self, server: usize, link: usize) -> Option<u16> {
+    pub(super) fn member(&self, server: usize, link: usize) -> Option<u16> {
         if self.has_bridge {
             return None;
         }
@@ -325,34 +325,34 @@ impl Worker {
     }
 
     /// Whether the run measures another store.
-    pub(crate) fn has_targets(&self) -> bool {
+    pub(super) fn has_targets(&self) -> bool {
         !self.targets.is_empty()
     }
 
     /// Whether what is answered now was read back.
-    pub(crate) fn is_reading_back(&self) -> bool {
+    pub(super) fn is_reading_back(&self) -> bool {
         self.reading_back.get()
     }
 
     /// Begins the load or the warm-up.
-    pub(crate) fn begin(&self, stage: Stage) {
+    pub(super) fn begin(&self, stage: Stage) {
         let volume = self.volume();
         self.stats.borrow_mut().begin(stage, clock::now(), volume);
     }
 
     /// Ends the stage early: nothing more is sent or counted.
-    pub(crate) fn stop(&self) {
+    pub(super) fn stop(&self) {
         self.stopping.set(true);
         self.stats.borrow_mut().stop(clock::now());
     }
 
     /// The measured window from begin to end, once it is known.
-    pub(crate) fn span(&self) -> Option<(Instant, Instant)> {
+    pub(super) fn span(&self) -> Option<(Instant, Instant)> {
         self.stats.borrow().span
     }
 
     /// Notes operations that were generated by `now`, and how long ago altogether.
-    pub(crate) fn generated(&self, now: Instant, operations: usize, ago_nanos: u128) {
+    pub(super) fn generated(&self, now: Instant, operations: usize, ago_nanos: u128) {
         self.close_seconds(now);
         let operations = operations as u64;
         let mut stats = self.stats.borrow_mut();
@@ -360,7 +360,7 @@ impl Worker {
     }
 
     /// Hands over the seconds that are over.
-    pub(crate) fn close_seconds(&self, now: Instant) {
+    pub(super) fn close_seconds(&self, now: Instant) {
         let due = |stats: &WorkerStats| stats.boundary().is_some_and(|boundary| now >= boundary);
         if !due(&self.stats.borrow()) {
             return;
@@ -380,7 +380,7 @@ impl Worker {
     }
 
     /// Connection `link` to `server` was lost with a request under way.
-    pub(crate) fn lost(
+    pub(super) fn lost(
         &self,
         server: usize,
         link: usize,
@@ -408,7 +408,7 @@ impl Worker {
     }
 
     /// Takes note of operations of which nobody knows, sent over connection `link` last.
-    pub(crate) fn add_unknown(&self, link: usize, kinds: &Kinds) {
+    pub(super) fn add_unknown(&self, link: usize, kinds: &Kinds) {
         let mut unknown = self.unknown.borrow_mut();
         if unknown.len() <= link {
             unknown.resize(link + 1, Kinds::default());
@@ -424,7 +424,7 @@ impl Worker {
 
     /// A record was not loaded: the workload needs every one, so the load ends here.
     #[cold]
-    pub(crate) fn load_failed(&self, why: &str) {
+    pub(super) fn load_failed(&self, why: &str) {
         if !self.stopping.replace(true) {
             let text = format!("Every record must be loaded, but {why}.");
             self.send(Message::Failed(text));
@@ -432,13 +432,13 @@ impl Worker {
     }
 
     /// A record and its key, for a finding.
-    pub(crate) fn record_text(&self, record: u64) -> String {
+    pub(super) fn record_text(&self, record: u64) -> String {
         format!("record {record} (key '{}')", self.spec.keys().key(record))
     }
 
     /// Keeps the first faults of each kind in words. Returns whether it has kept this one.
     #[cold]
-    pub(crate) fn example(
+    pub(super) fn example(
         &self,
         kind: ExampleKind,
         record: u64,
@@ -456,7 +456,7 @@ impl Worker {
 
     /// An operation has failed at `server`. Shows another store's own reason, and returns whether there is one.
     #[cold]
-    pub(crate) fn store_failed(&self, kind: ExampleKind, server: usize, record: u64) -> bool {
+    pub(super) fn store_failed(&self, kind: ExampleKind, server: usize, record: u64) -> bool {
         let Some(reason) = self.store_refusal(server) else {
             return false;
         };
@@ -473,13 +473,13 @@ impl Worker {
     }
 
     /// Another store's own reason for its latest failed operation.
-    pub(crate) fn store_refusal(&self, server: usize) -> Option<String> {
+    pub(super) fn store_refusal(&self, server: usize) -> Option<String> {
         self.targets.get(server)?.last_refusal()
     }
 
     /// A put of the load was refused.
     #[cold]
-    pub(crate) fn load_refused(&self, server: usize, answer: &Answer<'_>) {
+    pub(super) fn load_refused(&self, server: usize, answer: &Answer<'_>) {
         if let Some(reason) = self.store_refusal(server) {
             return self.load_failed(&format!("the store refused one: {reason}"));
         }
@@ -501,18 +501,18 @@ impl Worker {
     }
 
     /// What became unknown on a connection.
-    pub(crate) fn unknown(&self, link: usize) -> Kinds {
+    pub(super) fn unknown(&self, link: usize) -> Kinds {
         self.unknown.borrow().get(link).copied().unwrap_or_default()
     }
 
-    pub(crate) fn send(&self, message: Message) {
+    pub(super) fn send(&self, message: Message) {
         // The main thread goes away only when the run is over.
         let _ = self.report.send(message);
     }
 
     /// Takes note of bytes of keys and values that were written into a frame.
     #[inline]
-    pub(crate) fn wrote(&self, bytes: usize) {
+    pub(super) fn wrote(&self, bytes: usize) {
         let mut payload = self.payload.get();
         payload.bytes_sent += bytes as u64;
         self.payload.set(payload);
@@ -520,7 +520,7 @@ impl Worker {
 
     /// Takes note of bytes of values that were read from a frame.
     #[inline]
-    pub(crate) fn read(&self, bytes: usize) {
+    pub(super) fn read(&self, bytes: usize) {
         let mut payload = self.payload.get();
         payload.bytes_received += bytes as u64;
         self.payload.set(payload);
@@ -535,7 +535,7 @@ impl Worker {
     }
 
     /// The worker's number.
-    pub(crate) fn index(&self) -> usize {
+    pub(super) fn index(&self) -> usize {
         self.index
     }
 }

@@ -35,11 +35,11 @@ pub(crate) enum Stage {
 
 /// What a frame's answers came to.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct StatsDelta {
-    pub(crate) counts: Counts,
-    pub(crate) checks: Checks,
+pub(super) struct StatsDelta {
+    pub(super) counts: Counts,
+    pub(super) checks: Checks,
     /// Operations of another store that ended with an unknown outcome.
-    pub(crate) unsettled: u64,
+    pub(super) unsettled: u64,
 }
 
 /// A worker's next second, which the main thread prepares. Zeroing its histograms would delay the worker's answers.
@@ -71,13 +71,13 @@ impl SpareInterval {
 
 /// One worker's counts.
 #[derive(Debug)]
-pub(crate) struct WorkerStats {
+pub(super) struct WorkerStats {
     stage: Stage,
     stage_start: Instant,
     /// Seconds of the stage that were handed over.
     seconds: u64,
     /// The measured window from begin to end, once that is known, also when it is over.
-    pub(crate) span: Option<(Instant, Instant)>,
+    pub(super) span: Option<(Instant, Instant)>,
     /// The open second; behind the window what is left of it.
     open: Interval,
     spare: SpareInterval,
@@ -87,18 +87,18 @@ pub(crate) struct WorkerStats {
     in_progress: u64,
     /// Up to here they are in the open second's `progress_nanos`.
     progress_end: Instant,
-    pub(crate) last_answer: Instant,
+    pub(super) last_answer: Instant,
     /// The operations of the whole run that have ended with an answer, a refusal or an unknown outcome.
-    pub(crate) ended: u64,
+    pub(super) ended: u64,
     /// From the first to the last request.
-    pub(crate) checks: Checks,
-    pub(crate) examples: Vec<Example>,
+    pub(super) checks: Checks,
+    pub(super) examples: Vec<Example>,
     /// The first record of an earlier run that was found.
-    pub(crate) leftover: Option<u64>,
+    pub(super) leftover: Option<u64>,
     /// The findings of the survey, until they are reported.
-    pub(crate) user_records: UserRecords,
+    pub(super) user_records: UserRecords,
     /// The longest delay after which the worker noticed the end of a second of the window, and when that was.
-    pub(crate) late: (Duration, Instant),
+    pub(super) late: (Duration, Instant),
 }
 
 /// A second that is over.
@@ -138,7 +138,7 @@ impl FinishedSecond {
 }
 
 impl WorkerStats {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self {
             stage: Stage::Over,
             stage_start: now,
@@ -159,12 +159,12 @@ impl WorkerStats {
         }
     }
 
-    pub(crate) fn stage(&self) -> Stage {
+    pub(super) fn stage(&self) -> Stage {
         self.stage
     }
 
     /// Begins the load or the warm-up now.
-    pub(crate) fn begin(&mut self, stage: Stage, now: Instant, volume: Volume) {
+    pub(super) fn begin(&mut self, stage: Stage, now: Instant, volume: Volume) {
         self.stage = stage;
         self.stage_start = now;
         self.seconds = 0;
@@ -175,19 +175,19 @@ impl WorkerStats {
     }
 
     /// Lets the warm-up become the measured window of `secs` seconds at `start`.
-    pub(crate) fn measure(&mut self, start: Instant, secs: u64) {
+    pub(super) fn measure(&mut self, start: Instant, secs: u64) {
         self.span = Some((start, start + SECOND * secs as u32));
     }
 
     /// Ends the window early, at `now`; the open second is none of its seconds.
-    pub(crate) fn stop(&mut self, now: Instant) {
+    pub(super) fn stop(&mut self, now: Instant) {
         self.stage = Stage::Over;
         self.span = self.span.map(|(start, end)| (start, end.min(now)));
     }
 
     /// What belongs to an open loop's window beyond its whole seconds: arrivals that were answered, or
     /// given up, behind its end.
-    pub(crate) fn take_rest(&mut self) -> Interval {
+    pub(super) fn take_rest(&mut self) -> Interval {
         mem::take(&mut self.open)
     }
 
@@ -196,7 +196,7 @@ impl WorkerStats {
     }
 
     /// When a second or the stage ends next; `None` when nothing is counted.
-    pub(crate) fn boundary(&self) -> Option<Instant> {
+    pub(super) fn boundary(&self) -> Option<Instant> {
         let second = self.second_end();
         match (self.stage, self.span) {
             (Stage::Over, _) => None,
@@ -206,7 +206,7 @@ impl WorkerStats {
     }
 
     /// Closes one second that is over by `now`, if there is one.
-    pub(crate) fn close(&mut self, now: Instant, volume: Volume) -> Option<FinishedSecond> {
+    pub(super) fn close(&mut self, now: Instant, volume: Volume) -> Option<FinishedSecond> {
         let boundary = self.boundary().filter(|boundary| now >= *boundary)?;
         self.progress(boundary);
         if self.stage == Stage::Measured {
@@ -249,19 +249,19 @@ impl WorkerStats {
     }
 
     /// The operations that were generated, and have not ended.
-    pub(crate) fn in_progress(&self) -> u64 {
+    pub(super) fn in_progress(&self) -> u64 {
         self.in_progress
     }
 
     /// Notes operations that were generated by `now`, and how long ago altogether.
-    pub(crate) fn generated(&mut self, now: Instant, operations: u64, ago_nanos: u128) {
+    pub(super) fn generated(&mut self, now: Instant, operations: u64, ago_nanos: u128) {
         self.progress(now);
         self.open.progress_nanos += ago_nanos;
         self.in_progress += operations;
     }
 
     /// What became of an open loop's arrivals, and their latencies.
-    pub(crate) fn arrivals(&mut self) -> (&mut Offered, &mut Latencies) {
+    pub(super) fn arrivals(&mut self) -> (&mut Offered, &mut Latencies) {
         (&mut self.open.arrivals, &mut self.open.latencies)
     }
 
@@ -276,7 +276,7 @@ impl WorkerStats {
 
     /// Counts what `server`, by its place, answered by `now`; gives the latencies, to note them. The seconds before
     /// must have been closed.
-    pub(crate) fn add(&mut self, now: Instant, server: usize, gain: &StatsDelta) -> &mut Latencies {
+    pub(super) fn add(&mut self, now: Instant, server: usize, gain: &StatsDelta) -> &mut Latencies {
         self.checks.add(&gain.checks);
         let ops = gain.counts.ops();
         self.last_answer = now;
@@ -296,20 +296,20 @@ impl WorkerStats {
     }
 
     /// Notes a pause that has ended in the open second.
-    pub(crate) fn note_pause(&mut self, pause: Duration) {
+    pub(super) fn note_pause(&mut self, pause: Duration) {
         let longest = &mut self.open.trouble.longest_pause_millis;
         *longest = (*longest).max(pause.as_millis() as u64);
     }
 
     /// Keeps the first wrong values in words.
     #[cold]
-    pub(crate) fn example(&mut self, words: impl FnOnce() -> String) {
+    pub(super) fn example(&mut self, words: impl FnOnce() -> String) {
         self.example_of(ExampleKind::WrongValue, words);
     }
 
     /// Keeps the first faults of a kind in words. Returns whether it has kept this one.
     #[cold]
-    pub(crate) fn example_of(&mut self, kind: ExampleKind, words: impl FnOnce() -> String) -> bool {
+    pub(super) fn example_of(&mut self, kind: ExampleKind, words: impl FnOnce() -> String) -> bool {
         let kept = self.examples.iter().filter(|it| it.kind == kind);
         let is_wanted = kept.count() < EXAMPLES_MAX;
         if is_wanted {

@@ -6,4 +6,4 @@ pub(crate) mod member_readers;
 pub(crate) mod metrics;
 pub(crate) mod sampling;
 pub(crate) mod snapshots;
-pub(crate) mod status;
+mod status;

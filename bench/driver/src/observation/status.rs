@@ -26,31 +26,31 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 const READINGS_TIME: Duration = Duration::from_secs(1);
 
 /// A connection for status requests to one server.
-pub(crate) type StatusLine = Connection<NoRequest>;
+pub(super) type StatusLine = Connection<NoRequest>;
 
 /// The connections to one server.
 #[derive(Debug)]
-pub(crate) struct StatusLines {
+pub(super) struct StatusLines {
     /// For samples of delays and readings of the clock, whose answers must be quick.
-    pub(crate) quick: Arc<StatusLine>,
+    pub(super) quick: Arc<StatusLine>,
     /// For statuses with the CPU time of each thread. `None` if `quick` is the only connection.
     threads: Option<StatusLine>,
 }
 
 /// A server's status.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ServerStatus {
+pub(super) struct ServerStatus {
     /// The server's clock compared with the client's.
-    pub(crate) clock: Offset,
+    pub(super) clock: Offset,
     /// When it was requested, by the client's clock.
     asked_secs: f64,
-    pub(crate) told: DetailedStatus,
+    pub(super) told: DetailedStatus,
     /// `None` if the server does not name its threads.
     threads: Option<ThreadTimes>,
 }
 
 /// Whether an address belongs to this machine, independently of the process that listens on it.
-pub(crate) async fn is_own(address: &str) -> bool {
+pub(super) async fn is_own(address: &str) -> bool {
     for any in ["0.0.0.0:0", "[::]:0"] {
         let Ok(socket) = UdpSocket::bind(any).await else {
             continue;
@@ -65,7 +65,7 @@ pub(crate) async fn is_own(address: &str) -> bool {
 }
 
 /// Connects as client `client_id`; `None` when the server does not support status requests, which is no fault.
-pub(crate) async fn open(
+pub(super) async fn open(
     address: &str,
     target: Option<&Target>,
     client_id: [u8; 16],
@@ -112,7 +112,7 @@ fn start(greeting: Greeting) -> StatusLine {
 }
 
 /// Requests the status several times, to compare the clocks. The other fields are from the last answer.
-pub(crate) async fn status(lines: &StatusLines) -> Option<ServerStatus> {
+pub(super) async fn status(lines: &StatusLines) -> Option<ServerStatus> {
     let readings = async {
         let mut offsets = Vec::with_capacity(READINGS);
         let mut last = ServerStatus::default();
@@ -156,7 +156,7 @@ fn take_thread_times(status: &mut DetailedStatus) -> Option<ThreadTimes> {
 
 impl ServerStatus {
     /// The name of the busiest of all threads, and the part of the time since `before`, 0 to 1, in which it was busy.
-    pub(crate) fn busiest_since(&self, before: &Self) -> Option<(&str, f64)> {
+    pub(super) fn busiest_since(&self, before: &Self) -> Option<(&str, f64)> {
         let (name, cpu_secs) = self
             .threads
             .as_ref()?
@@ -165,7 +165,7 @@ impl ServerStatus {
     }
 
     /// That part for the threads that serve connections, which more servers report.
-    pub(crate) fn busiest_serving_since(&self, before: &Self) -> Option<f64> {
+    pub(super) fn busiest_serving_since(&self, before: &Self) -> Option<f64> {
         let cpu_secs = |status: &Self| {
             let micros = status.told.full.status.threads_cpu_micros.iter();
             micros
@@ -177,7 +177,7 @@ impl ServerStatus {
     }
 
     /// The operations that the server has counted since `before`; `None` if it counts none, or has reset its counters.
-    pub(crate) fn executed_since(&self, before: &Self) -> Option<Kinds> {
+    pub(super) fn executed_since(&self, before: &Self) -> Option<Kinds> {
         let (now, before) = (self.told.counters, before.told.counters);
         let executed = Kinds {
             gets: now.gets.checked_sub(before.gets)?,
@@ -190,7 +190,7 @@ impl ServerStatus {
 
     /// The server's operations per second since `before`; `None` if it reports no counts.
     /// The server's clock measures the interval if it is steady. Otherwise the client's clock does.
-    pub(crate) fn served_since(&self, before: &Self, has_steady_clock: bool) -> Option<f64> {
+    pub(super) fn served_since(&self, before: &Self, has_steady_clock: bool) -> Option<f64> {
         let executed = |status: &Self| status.told.counters.executed() as f64;
         let secs = |status: &Self| match status.told.full.status.unix_nanos {
             nanos @ 1.. if has_steady_clock => nanos as f64 / 1e9,
@@ -203,7 +203,7 @@ impl ServerStatus {
 }
 
 /// The part of `secs` in which the busiest thread was busy, among those that are in both snapshots.
-pub(crate) fn busiest(before: &[f64], after: &[f64], secs: f64) -> Option<f64> {
+pub(super) fn busiest(before: &[f64], after: &[f64], secs: f64) -> Option<f64> {
     let same = !after.is_empty() && before.len() == after.len() && secs > 0.0;
     let grown = { before.iter().zip(after) }.map(|(before, after)| after - before);
     same.then(|| grown.fold(0.0, f64::max) / secs)

@@ -39,7 +39,7 @@ use crate::run::server_shares::{cluster, per_server};
 ///
 /// # Errors
 /// When the client is not one of the run's clients, which the configuration excludes.
-pub(crate) fn results(
+pub(super) fn results(
     config: &Config,
     intervals: &IntervalAggregator,
     outcome: &RunOutcome,

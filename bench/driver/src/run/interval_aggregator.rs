@@ -17,7 +17,7 @@ const HISTOGRAMS_VARIABLE: &str = "BATCHKV_PRINT_HISTOGRAMS";
 
 /// The seconds of the current stage. Those of the measured window are kept for the results.
 #[derive(Debug)]
-pub(crate) struct IntervalAggregator {
+pub(super) struct IntervalAggregator {
     workers: usize,
     stage: Stage,
     /// The seconds of the stage, each with the number of workers that have delivered it. A complete second has no latencies
@@ -30,13 +30,13 @@ pub(crate) struct IntervalAggregator {
     /// Arrivals of an open loop in the window that were answered after its end, or not at all.
     rest: Interval,
     /// The window's length in a run by count, once that has ended.
-    pub(crate) counted_secs: Option<f64>,
+    pub(super) counted_secs: Option<f64>,
     /// Whether a line ends with a tab and its histogram, from which the launcher computes the p99 of all clients.
     has_histograms: bool,
 }
 
 impl IntervalAggregator {
-    pub(crate) fn of(config: &Config) -> Self {
+    pub(super) fn of(config: &Config) -> Self {
         let are_wanted = std::env::var_os(HISTOGRAMS_VARIABLE).is_some();
         Self::new(config.threads, are_wanted && config.position.clients > 1)
     }
@@ -56,7 +56,7 @@ impl IntervalAggregator {
 
     /// Adds a worker's second. If the second is complete, returns a line about it. Parts of a second get no line, because their
     /// rate would be misleading.
-    pub(crate) fn add(&mut self, closed: &FinishedSecond) -> Option<String> {
+    pub(super) fn add(&mut self, closed: &FinishedSecond) -> Option<String> {
         if closed.stage != self.stage {
             if self.stage == Stage::Measured {
                 return None;
@@ -86,7 +86,7 @@ impl IntervalAggregator {
     }
 
     /// Adds the part of the window after its last whole second to that second.
-    pub(crate) fn add_rest(&mut self, rest: &Interval) {
+    pub(super) fn add_rest(&mut self, rest: &Interval) {
         self.rest.add(rest);
     }
 
@@ -120,7 +120,7 @@ impl IntervalAggregator {
     }
 
     /// The measured window's seconds that every worker has delivered. Only in a run by count the last one may be a part.
-    pub(crate) fn window(&self) -> &[(usize, Interval)] {
+    fn window(&self) -> &[(usize, Interval)] {
         let whole = |(delivered, _): &(usize, Interval)| *delivered == self.workers;
         let measured = match self.stage {
             Stage::Measured => self.seconds.as_slice(),
@@ -134,7 +134,7 @@ impl IntervalAggregator {
     }
 
     /// The whole window in one, without its latencies. What was answered after its end counts only among the arrivals.
-    pub(crate) fn total(&self) -> Interval {
+    pub(super) fn total(&self) -> Interval {
         let mut total = Interval {
             arrivals: self.rest.arrivals,
             progress_nanos: self.rest.progress_nanos,
@@ -147,7 +147,7 @@ impl IntervalAggregator {
     }
 
     /// The window's rows and latencies, for this many servers; the window began at `start_unix_time`.
-    pub(crate) fn files(&self, start_unix_time: f64, servers: usize) -> (Series, LatencyLog) {
+    pub(super) fn files(&self, start_unix_time: f64, servers: usize) -> (Series, LatencyLog) {
         let row = |(second, (_, interval)): (u64, &(usize, Interval))| {
             let mut server_ops = interval.server_ops.clone();
             server_ops.resize(servers, 0);

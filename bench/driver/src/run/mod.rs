@@ -7,7 +7,7 @@ mod connecting;
 pub(crate) mod contract;
 pub(crate) mod end_signals;
 mod interruption;
-pub(crate) mod interval_aggregator;
+mod interval_aggregator;
 mod meeting;
 mod members;
 mod memory_estimate;

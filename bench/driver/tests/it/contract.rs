@@ -7,14 +7,14 @@ use std::sync::atomic::Ordering;
 use crate::harness::unfinished_store::{Flaw, UnfinishedStore};
 use crate::harness::{client, program};
 
-pub const QUICK: &str =
+pub(crate) const QUICK: &str =
     "--records 200 --operations 300 --workload A --threads 1 --tasks 4 --batch-size 16";
 /// The launcher gives this flag for a store that it has started.
-pub const STARTED: &str = "--store-name mine";
+pub(crate) const STARTED: &str = "--store-name mine";
 const CURE: &str = "To get a figure anyway, run with: ";
 
 /// The exit code, and all output.
-pub fn measure(store: &UnfinishedStore, flags: &str) -> (i32, String) {
+pub(crate) fn measure(store: &UnfinishedStore, flags: &str) -> (i32, String) {
     let (code, text, complaints) = client(&format!("--target {} {flags}", store.url));
     (code, text + &complaints)
 }

@@ -1,5 +1,4 @@
 //! Tests of the driver against servers in the same process. They are one program, so that the shared code is built once.
-
 #![expect(
     clippy::unwrap_used,
     reason = "a test stops at the first thing that fails"

@@ -175,12 +175,12 @@ impl Store {
     }
 }
 
-pub fn bulk(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn bulk(bytes: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat()
 }
 
 /// The next command's words; `None` at the end of the stream.
-pub fn command(input: &mut impl BufRead) -> io::Result<Option<Vec<Vec<u8>>>> {
+pub(crate) fn command(input: &mut impl BufRead) -> io::Result<Option<Vec<Vec<u8>>>> {
     let mut line = String::new();
     let mut number = |input: &mut dyn BufRead| {
         line.clear();

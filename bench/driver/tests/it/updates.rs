@@ -85,7 +85,7 @@ impl Engine for Liar {
 }
 
 /// The summary of a run that ends with this exit status.
-pub fn measured(hosts: &str, words: &str, status: i32) -> Value {
+pub(crate) fn measured(hosts: &str, words: &str, status: i32) -> Value {
     let scratch = Scratch::new("updates");
     let output = scratch.path().display();
     let (code, text, complaints) = client(&format!("--hosts {hosts} {words} --output {output}"));
@@ -93,7 +93,7 @@ pub fn measured(hosts: &str, words: &str, status: i32) -> Value {
     scratch.summary("")
 }
 
-pub fn counted(hosts: &str, words: &str, status: i32) -> Value {
+pub(crate) fn counted(hosts: &str, words: &str, status: i32) -> Value {
     measured(hosts, &format!("{SMALL} --operations 4000 {words}"), status)
 }
 

@@ -11,7 +11,7 @@ use crate::text::percent;
 use crate::verdict::LINK_FULL;
 
 /// A thread or a machine that is busy for a larger part of the time cannot do much more.
-pub(crate) const CPU_FULL: f64 = 0.85;
+pub(super) const CPU_FULL: f64 = 0.85;
 /// A machine is not its program's own if others use a larger part of its cores, like a store that does not report its machine.
 const OTHERS_MAX: f64 = 0.2;
 /// A program that uses fewer cores waits for something else than a CPU.
@@ -26,19 +26,19 @@ const NOTHING_FULL: &str = "neither a full link nor a full CPU";
 
 /// The use of a run's resources. A thread's use is the part of the window in which it was busy.
 #[derive(Debug, Default)]
-pub(crate) struct ResourceUse<'a> {
+pub(super) struct ResourceUse<'a> {
     /// Whether an open loop reached its rate.
-    pub(crate) has_offered_rate: bool,
-    pub(crate) shares_machines: bool,
+    pub(super) has_offered_rate: bool,
+    pub(super) shares_machines: bool,
     /// Whether bridges run with `--colocate` on real nodes. The bridges of other nodes then do not use a node's CPU.
-    pub(crate) is_colocated_with_bridges: bool,
-    pub(crate) nodes: &'a [NodeUsage],
-    pub(crate) busiest_server_thread: Option<f64>,
-    pub(crate) busiest_worker: Option<f64>,
+    pub(super) is_colocated_with_bridges: bool,
+    pub(super) nodes: &'a [NodeUsage],
+    pub(super) busiest_server_thread: Option<f64>,
+    pub(super) busiest_worker: Option<f64>,
     /// Of all programs that name their threads. A store that was running already does not.
-    pub(crate) busiest_named_thread: Option<BusiestThread>,
-    pub(crate) server_cpu: &'a [ServerCpu],
-    pub(crate) bridges: &'a [BridgeCpu],
+    pub(super) busiest_named_thread: Option<BusiestThread>,
+    pub(super) server_cpu: &'a [ServerCpu],
+    pub(super) bridges: &'a [BridgeCpu],
 }
 
 impl Bottleneck {
@@ -53,7 +53,7 @@ impl Bottleneck {
     }
 
     /// More operations in flight would only lengthen the queues of too few connections.
-    pub(crate) fn with_connections_as_cure(mut self) -> Self {
+    pub(super) fn with_connections_as_cure(mut self) -> Self {
         if self.is_nothing_full {
             self.text = format!("{NOTHING_FULL}; more connections may raise the rate");
         }
@@ -62,7 +62,7 @@ impl Bottleneck {
 }
 
 impl ResourceUse<'_> {
-    pub(crate) fn bottleneck(&self) -> Bottleneck {
+    pub(super) fn bottleneck(&self) -> Bottleneck {
         if self.has_offered_rate {
             return Bottleneck::new(Resource::OfferedRate, "the offered rate (--rate)");
         }
@@ -122,7 +122,7 @@ impl ResourceUse<'_> {
         has_servers && are_bridges_idle && self.nodes.iter().all(is_idle)
     }
 
-    pub(crate) fn full_machine(&self) -> Option<Bottleneck> {
+    pub(super) fn full_machine(&self) -> Option<Bottleneck> {
         if self.is_idle() {
             return None;
         }
@@ -204,7 +204,7 @@ impl ResourceUse<'_> {
     }
 
     /// The number of a server with a process that uses about one core, spread over several threads.
-    pub(crate) fn server_on_one_core(&self) -> Option<usize> {
+    pub(super) fn server_on_one_core(&self) -> Option<usize> {
         if self.server_thread_max() > LOCKED_THREAD_MAX {
             return None;
         }

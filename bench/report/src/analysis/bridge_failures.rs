@@ -5,7 +5,7 @@ use serde::de::IgnoredAny;
 
 use crate::formats::summary::Summary;
 
-pub(crate) const RUN_FILE: &str = "run.json";
+pub(super) const RUN_FILE: &str = "run.json";
 const STORE_FAILS: &str = "The store must answer until the end, but it serves neither the client's bridge nor a new one; \
                            look at the servers' logs.";
 const WRITES_FAIL: &str =
@@ -31,15 +31,15 @@ struct Failure {
 
 /// The explanation of the clients' failures.
 #[derive(Debug, Default)]
-pub(crate) struct Blame {
+pub(super) struct Blame {
     /// Each reason becomes a finding.
-    pub(crate) reasons: Vec<String>,
-    pub(crate) is_on_bridges: bool,
+    pub(super) reasons: Vec<String>,
+    pub(super) is_on_bridges: bool,
 }
 
 /// Blames the failed servers, or else the failed bridges: the end of a server may have ended the bridges.
 /// Without either, the recheck's result decides.
-pub(crate) fn blame(run_record: &str, of_clients: &Summary) -> Result<Blame, String> {
+pub(super) fn blame(run_record: &str, of_clients: &Summary) -> Result<Blame, String> {
     let record: RunRecord = serde_json::from_str(run_record).map_err(|error| error.to_string())?;
     for role in ["server", "bridge"] {
         let failures = record.failures.iter();

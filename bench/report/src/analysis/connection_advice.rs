@@ -23,14 +23,14 @@ const WAITING_CORES_MAX: f64 = 0.25;
 const THREAD_SETTINGS: [&str; 2] = ["io-threads", "num_threads"];
 
 /// The parts of a summary that describe its load.
-pub(crate) struct RunLoad<'a> {
-    pub(crate) flags: &'a Flags,
+pub(super) struct RunLoad<'a> {
+    pub(super) flags: &'a Flags,
     /// Of the first server.
-    pub(crate) settings: &'a BTreeMap<String, String>,
-    pub(crate) clients: usize,
-    pub(crate) servers: usize,
+    pub(super) settings: &'a BTreeMap<String, String>,
+    pub(super) clients: usize,
+    pub(super) servers: usize,
     /// Of all clients, on average.
-    pub(crate) in_flight: f64,
+    pub(super) in_flight: f64,
 }
 
 /// The load of one client on one server.
@@ -77,7 +77,7 @@ impl Load {
 
 impl ConnectionAdvice {
     /// `None` for batchkv's own protocol, and for a run that reached its offered rate.
-    pub(crate) fn of(
+    pub(super) fn of(
         run: &RunLoad<'_>,
         used: &ResourceUse<'_>,
         limit: &Bottleneck,

@@ -35,7 +35,7 @@ pub fn end_client_after(results: &mut Results, secs: f64, rate: Option<f64>) {
 }
 
 /// Corrects the rates and means of a summary of whole seconds to a window of `secs`.
-pub(crate) fn end_after(summary: &mut Summary, series: &Series, secs: f64) {
+pub(super) fn end_after(summary: &mut Summary, series: &Series, secs: f64) {
     let factor = summary.measured_secs / secs;
     summary.measured_secs = secs;
     summary.ops_per_sec *= factor;
@@ -57,14 +57,14 @@ pub(crate) fn end_after(summary: &mut Summary, series: &Series, secs: f64) {
 }
 
 /// The rows that cover a whole second of a window of `secs`.
-pub(crate) fn whole_seconds(series: &Series, secs: f64) -> Series {
+pub(super) fn whole_seconds(series: &Series, secs: f64) -> Series {
     let mut whole = series.clone();
     whole.rows.truncate(secs as usize);
     whole
 }
 
 /// Replaces the outcomes of the rules that cannot judge a window of less than a second.
-pub(crate) fn excuse_short_window(judgement: &mut Judgement, summary: &Summary) {
+pub(super) fn excuse_short_window(judgement: &mut Judgement, summary: &Summary) {
     if summary.measured_secs == 0.0 || summary.measured_secs >= 1.0 {
         return;
     }

@@ -18,12 +18,12 @@ const SERVER_PREFIX: &str = "server-";
 const RESOURCES_PREFIX: &str = "resources-";
 
 /// One client's directory, and what is in it.
-pub(crate) struct Client {
+pub(super) struct Client {
     /// The directory's name, `client-node1`.
-    pub(crate) name: String,
-    pub(crate) results: Results,
+    pub(super) name: String,
+    pub(super) results: Results,
     /// A file that is of another run or client, in words.
-    pub(crate) foreign: Option<String>,
+    pub(super) foreign: Option<String>,
 }
 
 impl Client {
@@ -37,21 +37,21 @@ impl Client {
     }
 
     /// The name of its node, `node1`.
-    pub(crate) fn node_name(&self) -> &str {
+    pub(super) fn node_name(&self) -> &str {
         self.name.trim_start_matches("client-")
     }
 }
 
 /// A server's statistics, of which the last row counts.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct ServerTotals {
+pub(super) struct ServerTotals {
     /// The file's name, `server-node0.csv`.
-    pub(crate) name: String,
-    pub(crate) kinds: Kinds,
+    pub(super) name: String,
+    pub(super) kinds: Kinds,
     /// The id of the client that came to it last, which begins with the run's; empty if none came, and in files of older programs.
-    pub(crate) client: String,
+    pub(super) client: String,
     /// Whether connections were open at the last row, so that the server may have executed more.
-    pub(crate) has_connections: bool,
+    pub(super) has_connections: bool,
 }
 
 /// Why there is nothing to merge.
@@ -67,7 +67,7 @@ pub enum MergeError {
 
 /// All nodes' samples by the clock of client 0, with the operations of each. Where servers came and went, nobody knows which
 /// samples are whose: they have no address, and stay on their own clock.
-pub(crate) fn read_nodes(
+pub(super) fn read_nodes(
     dir: &Path,
     clients: &[Client],
     summary: &Summary,
@@ -131,12 +131,12 @@ fn read_samples(dir: &Path, name: &str) -> Result<Samples, ReadError> {
 }
 
 /// The names of the files that continue a server's file after its restarts.
-pub(crate) fn restart_files(dir: &Path, name: &str) -> impl Iterator<Item = String> {
+pub(super) fn restart_files(dir: &Path, name: &str) -> impl Iterator<Item = String> {
     let names = (1..).map(move |count| format!("again-{count}-{name}"));
     names.take_while(|name| dir.join(name).exists())
 }
 
-pub(crate) fn read_clients(
+pub(super) fn read_clients(
     dir: &Path,
     faults: &mut Vec<String>,
 ) -> Result<Vec<Client>, MergeError> {
@@ -150,7 +150,7 @@ pub(crate) fn read_clients(
     Ok(clients)
 }
 
-pub(crate) fn read_servers(
+pub(super) fn read_servers(
     dir: &Path,
     faults: &mut Vec<String>,
 ) -> Result<Vec<Option<ServerTotals>>, MergeError> {
@@ -165,7 +165,7 @@ pub(crate) fn read_servers(
     Ok(servers)
 }
 
-pub(crate) fn unreadable(name: &str, error: &ReadError) -> String {
+pub(super) fn unreadable(name: &str, error: &ReadError) -> String {
     format!("The results of {name} are needed, but {error}; look at its log.")
 }
 
@@ -185,7 +185,7 @@ fn entries(dir: &Path, prefix: &str, suffix: &str) -> Result<Vec<String>, MergeE
 }
 
 /// The digits of a name as a number, so that node10 comes behind node9.
-pub(crate) fn number_in(name: &str) -> u64 {
+pub(super) fn number_in(name: &str) -> u64 {
     let digits: String = name.chars().filter(char::is_ascii_digit).collect();
     digits.parse().unwrap_or(u64::MAX)
 }

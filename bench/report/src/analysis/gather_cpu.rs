@@ -14,7 +14,7 @@ use crate::formats::summary::Summary;
 
 /// The figures of the servers among `nodes`, and the busiest thread of each that `batchkv-client run-store` has observed. The files
 /// of older programs have neither.
-pub(crate) fn read<'a>(
+pub(super) fn read<'a>(
     dir: &Path,
     summary: &Summary,
     nodes: impl Iterator<Item = &'a NodeSeries>,
@@ -59,7 +59,7 @@ pub(crate) fn read<'a>(
 }
 
 /// The figures of each client's bridge. A bridge that has ended before the measured window has none.
-pub(crate) fn read_bridges(
+pub(super) fn read_bridges(
     dir: &Path,
     clients: &[Client],
     start_unix_time: f64,

@@ -13,19 +13,19 @@ use crate::history::violation::Violation;
 
 /// The results of all these checks.
 #[derive(Default)]
-pub(crate) struct CheckedHistories {
-    pub(crate) linearizability: Option<Linearizability>,
-    pub(crate) audit: Option<Audit>,
-    pub(crate) member_reads: Option<MemberReads>,
+pub(super) struct CheckedHistories {
+    linearizability: Option<Linearizability>,
+    audit: Option<Audit>,
+    pub(super) member_reads: Option<MemberReads>,
     /// Of the readers of members.
-    pub(crate) member_violation: Option<Violation>,
+    pub(super) member_violation: Option<Violation>,
     /// Of the recorded histories, or else of the audit, or else of a client's sampled reads.
     other_violation: Option<Violation>,
 }
 
 impl CheckedHistories {
     /// Without the writes of one client nobody knows what the others could read. So the checks need an `is_complete` run.
-    pub(crate) fn of(clients: &[Client], is_complete: bool) -> Self {
+    pub(super) fn of(clients: &[Client], is_complete: bool) -> Self {
         let mut checked = Self {
             linearizability: joined_linearizability(clients),
             audit: joined_audit(clients),
@@ -65,7 +65,7 @@ impl CheckedHistories {
     }
 
     /// Puts the results into the summary.
-    pub(crate) fn store(&self, summary: &mut Summary) {
+    pub(super) fn store(&self, summary: &mut Summary) {
         summary.linearizability.clone_from(&self.linearizability);
         summary.audit.clone_from(&self.audit);
         summary.member_reads.clone_from(&self.member_reads);

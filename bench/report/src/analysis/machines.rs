@@ -8,7 +8,7 @@ use crate::verdict::{Machine, is_store_on_loopback};
 
 /// The machines of a run. A client and the servers that it has found on its own machine have one entry, if the samples of both
 /// are there.
-pub(crate) fn machines(clients: &[Client], summary: &Summary) -> Vec<Machine> {
+pub(super) fn machines(clients: &[Client], summary: &Summary) -> Vec<Machine> {
     let here: Vec<bool> = summary.per_server.iter().filter_map(is_here).collect();
     let is_local = !here.is_empty() && !here.contains(&false);
     let mut machines: Vec<(Option<usize>, Vec<&NodeUsage>)> = Vec::new();

@@ -439,7 +439,7 @@ fn common_secs(clients: &[Client], faults: &mut Vec<String>) -> usize {
 
 #[cfg(test)]
 #[path = "merge_tests.rs"]
-pub mod tests;
+mod tests;
 
 #[cfg(test)]
 #[path = "merge_partial_tests.rs"]

@@ -17,11 +17,11 @@ use std::time::Duration;
 const ALWAYS: [&str; 1] = ["unsteady"];
 
 /// A run's directory of its own, removed at the end.
-pub struct Run(pub PathBuf);
+pub(crate) struct Run(pub PathBuf);
 
 impl Run {
     /// Two clients and two servers of 3 seconds, all in order.
-    pub fn new(test: &str) -> Self {
+    pub(crate) fn new(test: &str) -> Self {
         let run =
             Self(std::env::temp_dir().join(format!("batchkv-merge-{}-{test}", std::process::id())));
         fs::create_dir_all(&run.0).unwrap();
@@ -44,11 +44,11 @@ impl Run {
         run
     }
 
-    pub fn write_client(&self, client: usize, results: &Results) {
+    pub(crate) fn write_client(&self, client: usize, results: &Results) {
         results.write(&self.client(client)).unwrap();
     }
 
-    pub fn client(&self, client: usize) -> PathBuf {
+    pub(crate) fn client(&self, client: usize) -> PathBuf {
         self.0.join(format!("client-node{}", client + 2))
     }
 
@@ -57,25 +57,25 @@ impl Run {
         self.write_server_of("5e", server, row);
     }
 
-    pub fn write_server_of(&self, run: &str, server: usize, counts: &str) {
+    pub(crate) fn write_server_of(&self, run: &str, server: usize, counts: &str) {
         let header = "unix_time,gets,hits,puts,deletes,refused,newest_client";
         let text = format!("{header}\n1,0,0,0,0,0,0\n5,{counts},{run}{:016x}\n", 1);
         fs::write(self.0.join(format!("server-node{server}.csv")), text).unwrap();
     }
 
     /// Samples of a server whose clock is so far ahead.
-    pub fn write_samples(&self, server: usize, ahead_secs: f64) {
+    pub(crate) fn write_samples(&self, server: usize, ahead_secs: f64) {
         let samples = samples(1_790_000_000.0 + ahead_secs, 5);
         let file = self.0.join(format!("resources-node{server}.csv"));
         fs::write(file, samples.to_csv()).unwrap();
     }
 
-    pub fn merge(&self) -> Results {
+    pub(crate) fn merge(&self) -> Results {
         merge(&self.0).unwrap()
     }
 
     /// Merges to INVALID with a reason that names all `words`.
-    pub fn expect_invalid(&self, words: &[&str]) -> Results {
+    pub(crate) fn expect_invalid(&self, words: &[&str]) -> Results {
         let merged = self.merge();
         assert_eq!(merged.summary.verdict, Verdict::Invalid);
         let reasons = &merged.summary.reasons;

@@ -16,7 +16,7 @@ use crate::measurement::latency::Latencies;
 use crate::measurement::pauses::Pauses;
 use crate::measurement::statistics::median;
 
-pub(crate) fn merge_series(clients: &[Client], secs: usize) -> Series {
+pub(super) fn merge_series(clients: &[Client], secs: usize) -> Series {
     let all = || clients.iter().map(|client| &client.results.series);
     let rows = (0..secs).map(|second| {
         let mut sum = Row::default();
@@ -32,7 +32,7 @@ pub(crate) fn merge_series(clients: &[Client], secs: usize) -> Series {
     }
 }
 
-pub(crate) fn merge_latency(clients: &[Client], secs: usize) -> LatencyLog {
+pub(super) fn merge_latency(clients: &[Client], secs: usize) -> LatencyLog {
     let intervals = (0..secs).map(|second| {
         let mut sum = Latencies::default();
         for packed in clients
@@ -50,7 +50,7 @@ pub(crate) fn merge_latency(clients: &[Client], secs: usize) -> LatencyLog {
 }
 
 /// Sums and rates; verdict and findings are still the first client's.
-pub(crate) fn merge_summaries(
+pub(super) fn merge_summaries(
     clients: &[Client],
     series: &Series,
     latencies: &Latencies,

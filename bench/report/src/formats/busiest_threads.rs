@@ -7,13 +7,13 @@ use super::nodes::Role;
 /// The thread of one program that has used the most CPU time in the window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BusiestThread {
-    pub role: Role,
+    pub(crate) role: Role,
     /// The program's number among those of its role.
-    pub program: usize,
+    program: usize,
     /// The thread's name.
-    pub name: String,
+    name: String,
     /// The part of the window, 0 to 1, in which it was busy.
-    pub busy: f64,
+    pub(crate) busy: f64,
 }
 
 impl BusiestThread {

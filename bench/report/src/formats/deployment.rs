@@ -7,18 +7,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Deployment {
     /// Null for a single server and for a cluster.
-    pub placement: Option<Placement>,
+    pub(crate) placement: Option<Placement>,
     /// The number of partitions, if the launcher has assigned them.
-    pub partitions: Option<u32>,
+    pub(crate) partitions: Option<u32>,
     /// Whether servers and clients share their nodes on purpose.
-    pub colocated: bool,
-    pub testbed: Option<Testbed>,
+    pub(crate) colocated: bool,
+    pub(super) testbed: Option<Testbed>,
 }
 
 /// The origin of the partitions' owners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Placement {
+pub(crate) enum Placement {
     /// Dealt out by the workload's expected load.
     Load,
     /// Server `p mod N` owns partition `p`.
@@ -31,13 +31,13 @@ pub enum Placement {
 
 /// Nodes that are network namespaces of one machine, with slowed links.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Testbed {
+pub(crate) struct Testbed {
     /// The kind of node that it stands for.
-    pub name: String,
+    pub(crate) name: String,
     /// The real links are so many times as fast.
-    pub scale: f64,
+    pub(crate) scale: f64,
     /// Of an emulated link, in each direction.
-    pub link_bits_per_sec: f64,
+    pub(crate) link_bits_per_sec: f64,
 }
 
 /// Whether the file's text says that the servers were running already. They then leave no files in the run's directory.
@@ -51,7 +51,7 @@ impl Deployment {
     ///
     /// # Errors
     /// When the text is no deployment.
-    pub fn from_json(text: &str) -> Result<Self, String> {
+    pub(crate) fn from_json(text: &str) -> Result<Self, String> {
         serde_json::from_str(text).map_err(|error| error.to_string())
     }
 }

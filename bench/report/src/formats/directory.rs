@@ -6,20 +6,20 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// Names of the files in their directory.
-pub const SUMMARY_FILE: &str = "summary.json";
-pub const DEPLOYMENT_FILE: &str = "deployment.json";
-pub const SERIES_FILE: &str = "throughput.csv";
-pub const LATENCY_FILE: &str = "latency.hlog";
-pub(crate) const PERCENTILES_FILE: &str = "latency.csv";
-pub const NODES_FILE: &str = "nodes.csv";
+pub(crate) const SUMMARY_FILE: &str = "summary.json";
+pub(crate) const DEPLOYMENT_FILE: &str = "deployment.json";
+pub(crate) const SERIES_FILE: &str = "throughput.csv";
+pub(crate) const LATENCY_FILE: &str = "latency.hlog";
+pub(super) const PERCENTILES_FILE: &str = "latency.csv";
+pub(super) const NODES_FILE: &str = "nodes.csv";
 /// A client's only: its samples as they were taken, but for the clock.
-pub const RESOURCES_FILE: &str = "resources.csv";
+pub(crate) const RESOURCES_FILE: &str = "resources.csv";
 /// A client's only, with --check-linearizability.
-pub const HISTORY_FILE: &str = "history.csv";
+pub(super) const HISTORY_FILE: &str = "history.csv";
 /// A client's only, if members are read.
-pub(crate) const MEMBER_HISTORY_FILE: &str = "member_history.csv";
+pub(super) const MEMBER_HISTORY_FILE: &str = "member_history.csv";
 /// A client's only, with --audit.
-pub const AUDIT_FILE: &str = "audit.json";
+pub(super) const AUDIT_FILE: &str = "audit.json";
 
 /// All files that a client or a merge writes.
 const ALL: &[&str] = &[
@@ -36,7 +36,7 @@ const ALL: &[&str] = &[
 
 /// Why a result file cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub enum ReadError {
+pub(crate) enum ReadError {
     #[error("{0} cannot be read: {1}")]
     Io(PathBuf, io::Error),
     #[error("{0} is damaged or cut off: {1}")]
@@ -65,7 +65,7 @@ pub fn prepare(dir: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// When it stays; the error names it.
-pub fn remove(path: &Path) -> io::Result<()> {
+pub(super) fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(named(path, error)),
         _ => Ok(()),
@@ -76,7 +76,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// When it cannot be written; the error names it. What was there before stays.
-pub fn put(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn put(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let (path, aside) = (dir.join(name), aside(dir, name));
     let written = fs::write(&aside, bytes).and_then(|()| fs::rename(&aside, &path));
     written.map_err(|error| {
@@ -86,7 +86,7 @@ pub fn put(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Reads a text file and what is in it.
-pub fn parse<T>(
+pub(crate) fn parse<T>(
     dir: &Path,
     name: &str,
     parser: impl FnOnce(&str) -> Result<T, String>,
@@ -101,7 +101,7 @@ fn aside(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!(".{name}.part"))
 }
 
-pub fn named(path: &Path, error: io::Error) -> io::Error {
+pub(super) fn named(path: &Path, error: io::Error) -> io::Error {
     io::Error::new(
         error.kind(),
         format!("{} cannot be written: {error}", path.display()),

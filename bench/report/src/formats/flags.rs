@@ -15,7 +15,7 @@ pub struct Flags(BTreeMap<String, String>);
 
 /// How the clients have reached the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StoreAccess {
+enum StoreAccess {
     /// By batchkv's own protocol.
     Native,
     /// By the protocol of another store.
@@ -32,7 +32,7 @@ impl From<BTreeMap<String, String>> for Flags {
 
 impl Flags {
     /// A flag's value as it is written, for display.
-    pub fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 
@@ -40,7 +40,7 @@ impl Flags {
         self.text(name)?.parse().ok()
     }
 
-    pub fn store_access(&self) -> StoreAccess {
+    fn store_access(&self) -> StoreAccess {
         match self.text("hosts") {
             Some(hosts) if hosts.starts_with(BRIDGE_SCHEME) => StoreAccess::Bridge,
             Some(hosts) if hosts.contains("://") => StoreAccess::Relay,
@@ -48,76 +48,76 @@ impl Flags {
         }
     }
 
-    pub fn is_bridged(&self) -> bool {
+    pub(crate) fn is_bridged(&self) -> bool {
         self.store_access() == StoreAccess::Bridge
     }
 
-    pub fn is_other_store(&self) -> bool {
+    pub(crate) fn is_other_store(&self) -> bool {
         self.store_access() != StoreAccess::Native
     }
 
     /// The name in another store's description, or else its URL. `None` for batchkv's own protocol.
-    pub fn store_name(&self) -> Option<&str> {
+    pub(super) fn store_name(&self) -> Option<&str> {
         let name = self.text("store").or(self.text("hosts"));
         name.filter(|_| self.is_other_store())
     }
 
     /// The client's index, and the number of clients. `None` for a whole run.
-    pub fn client(&self) -> Option<(u32, u32)> {
+    pub(crate) fn client(&self) -> Option<(u32, u32)> {
         let (index, clients) = self.text("client")?.split_once('/')?;
         Some((index.parse().ok()?, clients.parse().ok()?))
     }
 
     /// The flags of the whole run, from those of one of its clients.
-    pub fn without_client(&self) -> Self {
+    pub(crate) fn without_client(&self) -> Self {
         let mut flags = self.clone();
         flags.0.remove("client");
         flags
     }
 
-    pub fn threads(&self) -> Option<usize> {
+    pub(crate) fn threads(&self) -> Option<usize> {
         self.number("threads")
     }
 
-    pub fn tasks(&self) -> Option<usize> {
+    pub(crate) fn tasks(&self) -> Option<usize> {
         self.number("tasks")
     }
 
     /// `None` if the client has chosen their number.
-    pub fn connections(&self) -> Option<usize> {
+    pub(crate) fn connections(&self) -> Option<usize> {
         self.number("connections")
     }
 
     /// Whether the run ends after a number of operations, and not after a time.
-    pub fn is_counted(&self) -> bool {
+    pub(crate) fn is_counted(&self) -> bool {
         self.0.contains_key("operations")
     }
 
-    pub fn is_cache(&self) -> bool {
+    pub(crate) fn is_cache(&self) -> bool {
         self.0.contains_key("cache")
     }
 
-    pub fn has_shards(&self) -> bool {
+    pub(crate) fn has_shards(&self) -> bool {
         self.0.contains_key("shards")
     }
 
-    pub fn is_default_load(&self) -> bool {
+    pub(crate) fn is_default_load(&self) -> bool {
         self.0.contains_key("default-load")
     }
 
     /// Whether the user has chosen the number of tasks, which otherwise follows from the threads or from `--rate`.
-    pub fn has_given_tasks(&self) -> bool {
+    pub(crate) fn has_given_tasks(&self) -> bool {
         !self.is_default_load() && !self.0.contains_key("rate-load")
     }
 
     /// Whether another store gets only one command at a time on each connection.
-    pub fn is_serial(&self) -> bool {
+    pub(crate) fn is_serial(&self) -> bool {
         let options = self.text("target-options").unwrap_or_default();
         options.split(',').any(|option| option == "serial")
     }
 
     #[cfg(test)]
-    pub fn insert(&mut self, name: String, value: String) {
+    pub(crate) fn insert(&mut self, name: String, value: String) {
         self.0.insert(name, value);
     }
 }

@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 /// The properties of the machine that figures depend on; `unknown` where the machine does not report one.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Host {
-    pub cpu_model: String,
+    pub(crate) cpu_model: String,
     /// The hardware threads that the process may use.
-    pub cores: usize,
-    pub kernel: String,
+    pub(crate) cores: usize,
+    pub(crate) kernel: String,
     /// The bytes of memory that the process may use: the machine's, or fewer in a container; 0 when the size is unknown.
     #[serde(default)]
-    pub memory_bytes: u64,
+    memory_bytes: u64,
     /// CPU time that a container allows, in cores, if it is limited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub container_cores: Option<f64>,
+    container_cores: Option<f64>,
 }
 
 impl Host {

@@ -10,13 +10,13 @@ use crate::measurement::latency::{Latencies, LatencyMicros};
 /// The operations of one kind in the measured window.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct KindLatency {
-    pub ops: u64,
+    ops: u64,
     #[serde(flatten)]
-    pub micros: LatencyMicros,
+    pub(super) micros: LatencyMicros,
 }
 
 /// The kinds that occur in `latencies`, by their names in a mix.
-pub(crate) fn by_kind(latencies: &Latencies) -> BTreeMap<String, KindLatency> {
+pub(super) fn by_kind(latencies: &Latencies) -> BTreeMap<String, KindLatency> {
     let of_kind = |kind: Kind| {
         let totals = latencies.of_kind(kind)?;
         let latency = KindLatency {

@@ -51,12 +51,12 @@ pub struct LatencyLog {
 
 impl LatencyLog {
     /// The window's start, in nanoseconds since 1970.
-    pub fn start_nanos(&self) -> u64 {
+    pub(crate) fn start_nanos(&self) -> u64 {
         (self.start_unix_time.max(0.0) * 1e9) as u64
     }
 
     /// The log, of the run and client that `stamp` names.
-    pub fn to_bytes(&self, stamp: &str) -> Vec<u8> {
+    pub(super) fn to_bytes(&self, stamp: &str) -> Vec<u8> {
         let mut bytes = Vec::new();
         let start = UNIX_EPOCH + Duration::from_secs_f64(self.start_unix_time.max(0.0));
         let mut serializer = V2DeflateSerializer::new();
@@ -95,7 +95,7 @@ impl LatencyLog {
     ///
     /// # Errors
     /// What is wrong, and in which interval.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
+    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
         if !bytes.ends_with(b"\n") {
             return Err("its last line is cut off".into());
         }

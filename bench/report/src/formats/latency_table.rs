@@ -20,7 +20,7 @@ const COLUMNS: [&str; 8] = [
 ];
 
 /// The table of the run and client that `stamp` names.
-pub(crate) fn to_csv(log: &LatencyLog, stamp: &str) -> String {
+pub(super) fn to_csv(log: &LatencyLog, stamp: &str) -> String {
     let has_occurred = |kind: &Kind| log.intervals.iter().any(|it| it.has_kind(*kind));
     let kinds: Vec<Kind> = Kind::ALL.into_iter().filter(has_occurred).collect();
     let mut header = vec!["second".to_owned(), "unix_time".to_owned()];

@@ -5,19 +5,19 @@ use serde::Serialize;
 /// The resource that limited a run.
 #[derive(Debug, Clone, Serialize)]
 pub struct Bottleneck {
-    pub kind: Resource,
+    pub(crate) kind: Resource,
     /// Completes the words "limited by".
-    pub text: String,
+    pub(crate) text: String,
     /// Whether the store may be faster than this run shows, because it waited for its client.
-    pub client_limits: ClientLimits,
+    pub(crate) client_limits: ClientLimits,
     /// Whether all machines were observed, and neither a link nor a CPU was full.
     #[serde(skip)]
-    pub is_nothing_full: bool,
+    pub(crate) is_nothing_full: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum ClientLimits {
+pub(crate) enum ClientLimits {
     Yes,
     /// A thread of the store may have been full, too.
     Maybe,
@@ -26,7 +26,7 @@ pub enum ClientLimits {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Resource {
+pub(crate) enum Resource {
     OfferedRate,
     Link,
     /// The cores of a machine with several programs.
@@ -41,7 +41,7 @@ pub enum Resource {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ConnectionAdvice {
     /// The value of `--connections` to try; null if more are unlikely to help.
-    pub connections: Option<usize>,
+    pub(crate) connections: Option<usize>,
     /// Completes the word "connections".
-    pub text: String,
+    pub(crate) text: String,
 }

@@ -58,16 +58,16 @@ pub struct NodeSeries {
 /// What a node used over the whole window.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct NodeUsage {
-    pub name: String,
-    pub role: Role,
+    pub(crate) name: String,
+    pub(crate) role: Role,
     /// A server's, as the clients call it; null for a client.
     #[serde(default)]
-    pub address: Option<String>,
+    pub(crate) address: Option<String>,
     /// CPU time of the program for each operation that it answered or got answered; 0 without any.
-    pub cpu_ns_per_op: f64,
+    pub(crate) cpu_ns_per_op: f64,
     /// Bytes of all interfaces, both ways, for each such operation; 0 without any.
-    pub bytes_per_op: f64,
-    pub usage: Usage,
+    pub(crate) bytes_per_op: f64,
+    pub(crate) usage: Usage,
 }
 
 impl NodeSeries {
@@ -92,7 +92,7 @@ impl NodeSeries {
 }
 
 /// The table of all nodes; seconds that a node's samples do not reach are left out.
-pub fn to_csv(nodes: &[NodeSeries], start_unix_time: f64, secs: u64, stamp: &str) -> String {
+pub(super) fn to_csv(nodes: &[NodeSeries], start_unix_time: f64, secs: u64, stamp: &str) -> String {
     let front = ["second", "unix_time", "node", "role"].into_iter();
     let mut text = csv_table::line(front.chain(USAGE.map(|(name, ..)| name)).chain(["run"]));
     for node in nodes {
@@ -117,4 +117,4 @@ pub fn to_csv(nodes: &[NodeSeries], start_unix_time: f64, secs: u64, stamp: &str
 
 #[cfg(test)]
 #[path = "nodes_tests.rs"]
-pub mod tests;
+pub(crate) mod tests;

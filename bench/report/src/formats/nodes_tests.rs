@@ -4,7 +4,7 @@ use super::*;
 
 /// A node of two cores, one of them busy in user mode, with samples every second from 0 to `secs`
 /// behind `start`; it moves 1,000 bytes each way a second.
-pub fn samples(start: f64, secs: u64) -> Series {
+pub(crate) fn samples(start: f64, secs: u64) -> Series {
     let mut text = String::from(
         "unix_time,user_secs,system_secs,softirq_secs,steal_secs,memory_used_bytes,\
          process_memory_bytes,process_cpu_secs,received_bytes,sent_bytes,received_packets,\

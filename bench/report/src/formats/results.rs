@@ -101,7 +101,7 @@ impl Results {
 
     /// Reads the files in `dir`, and names one that is of another run or client. A client on a machine that does not
     /// count leaves no samples.
-    pub fn read(dir: &Path) -> Result<(Self, Option<String>), ReadError> {
+    pub(crate) fn read(dir: &Path) -> Result<(Self, Option<String>), ReadError> {
         let summary = parse(dir, SUMMARY_FILE, Summary::from_json)?;
         let mut files = StampedFiles {
             dir,

@@ -56,12 +56,12 @@ pub struct Row {
 
 impl Row {
     /// Operations answered.
-    pub fn ops(&self) -> u64 {
+    pub(crate) fn ops(&self) -> u64 {
         self.reads + self.writes
     }
 
     /// Adds another client's counts of the same second.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.reads += other.reads;
         self.writes += other.writes;
         self.misses += other.misses;
@@ -82,7 +82,7 @@ impl Series {
     }
 
     /// The text, of the run and client that `stamp` names.
-    pub fn to_csv(&self, stamp: &str) -> String {
+    pub(super) fn to_csv(&self, stamp: &str) -> String {
         let names = ["second", "unix_time", "ops"].into_iter();
         let names = names.chain(COUNTS.map(|(name, _)| name)).chain(["run"]);
         let servers = (0..self.servers).map(|server| format!("server_{server}_ops"));
@@ -101,7 +101,7 @@ impl Series {
     ///
     /// # Errors
     /// What is wrong and in which line.
-    pub fn from_csv(text: &str) -> Result<Self, String> {
+    pub(super) fn from_csv(text: &str) -> Result<Self, String> {
         let lines = csv_table::lines(text)?;
         let (header, lines) = lines.split_first().ok_or("it has no line")?;
         if !header.iter().any(|name| name == "ops") {

@@ -188,9 +188,9 @@ pub struct LatencyParts {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Framing {
     /// Sent, for each operation.
-    pub per_operation: f64,
+    pub(crate) per_operation: f64,
     /// Received, for each answer.
-    pub per_answer: f64,
+    pub(crate) per_answer: f64,
 }
 
 impl Framing {
@@ -208,11 +208,11 @@ impl Framing {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Hottest {
     /// Its index.
-    pub server: usize,
+    pub(crate) server: usize,
     /// Of all operations, 0 to 1.
-    pub share: f64,
+    share: f64,
     /// Throughput when this server is at its limit, over that of an evenly spread load: at most 1.
-    pub ceiling: f64,
+    pub(crate) ceiling: f64,
 }
 
 impl Hottest {
@@ -233,11 +233,11 @@ impl Hottest {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServerFigures {
     pub address: String,
-    pub ops_per_sec: f64,
+    pub(crate) ops_per_sec: f64,
     /// Median over the window's seconds.
-    pub median_ops_per_sec: f64,
+    pub(crate) median_ops_per_sec: f64,
     /// Of all operations, 0 to 1.
-    pub share: f64,
+    pub(crate) share: f64,
     /// What the chooser's probabilities and the partitions' owners make of it; null with a
     /// single server, and where it changes during the run.
     #[serde(default)]
@@ -268,7 +268,7 @@ impl Summary {
     }
 
     /// The testbed, if the run's links were emulated.
-    pub fn testbed(&self) -> Option<&Testbed> {
+    pub(crate) fn testbed(&self) -> Option<&Testbed> {
         self.deployment.as_ref()?.testbed.as_ref()
     }
 
@@ -368,4 +368,4 @@ pub(crate) fn launcher_keys(text: &str) -> Result<Map<String, Value>, String> {
 
 #[cfg(test)]
 #[path = "summary_tests.rs"]
-pub mod tests;
+pub(crate) mod tests;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// A valid client's results: `secs` seconds with 950 reads and 50 writes each, over `servers`
 /// servers with all operations on the first.
-pub fn example(servers: usize, secs: u64) -> Results {
+pub(crate) fn example(servers: usize, secs: u64) -> Results {
     let row = |second: u64| Row {
         unix_time: 1_790_000_000.0 + second as f64,
         reads: 950,

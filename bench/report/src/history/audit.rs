@@ -141,13 +141,13 @@ impl Audit {
     }
 
     /// Adds another client's counts.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         self.acknowledged += other.acknowledged;
         self.covered += other.covered;
     }
 
     /// The text for the printed summary.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         let (covered, acknowledged) = (grouped(self.covered), grouped(self.acknowledged));
         let Some(records) = self.records else {
             return format!(

@@ -78,12 +78,12 @@ impl HistoryRow {
     }
 
     /// The value that was read or written, if there is one.
-    pub fn value(&self) -> Option<ValueId> {
+    pub(super) fn value(&self) -> Option<ValueId> {
         Some(ValueId::new(self.writer?, self.sequence?))
     }
 }
 
-pub fn to_csv(rows: &[HistoryRow]) -> String {
+pub(crate) fn to_csv(rows: &[HistoryRow]) -> String {
     let mut writer = Writer::from_writer(Vec::new());
     for row in rows {
         let written = writer.serialize(row);
@@ -97,7 +97,7 @@ pub fn to_csv(rows: &[HistoryRow]) -> String {
 ///
 /// # Errors
 /// The first line that is not valid, and the problem.
-pub fn from_csv(text: &str) -> Result<Vec<HistoryRow>, String> {
+pub(crate) fn from_csv(text: &str) -> Result<Vec<HistoryRow>, String> {
     if !text.is_empty() && !text.ends_with('\n') {
         return Err("its last line is cut off".into());
     }
@@ -109,4 +109,4 @@ pub fn from_csv(text: &str) -> Result<Vec<HistoryRow>, String> {
 
 #[cfg(test)]
 #[path = "history_row_tests.rs"]
-pub mod tests;
+pub(crate) mod tests;

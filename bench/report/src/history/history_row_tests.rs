@@ -1,7 +1,11 @@
 use super::*;
 
 /// A row of the closing part, for record 7.
-pub fn row(kind: RowOperation, sequence: Option<u64>, nanos: (u64, Option<u64>)) -> HistoryRow {
+pub(crate) fn row(
+    kind: RowOperation,
+    sequence: Option<u64>,
+    nanos: (u64, Option<u64>),
+) -> HistoryRow {
     let mut row = HistoryRow {
         part: Section::Closing,
         record: 7,

@@ -54,12 +54,12 @@ impl IncrementAudit {
     }
 
     /// Whether all counters were read. A single client of several reads only its share.
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.read_back == self.counters
     }
 
     /// The violation in a [complete](Self::is_complete) audit.
-    pub fn fault(&self) -> Option<String> {
+    pub(crate) fn fault(&self) -> Option<String> {
         if self.counted > self.sent {
             Some(format!(
                 "the counters have {} too many",
@@ -79,7 +79,7 @@ impl IncrementAudit {
         }
     }
 
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         format!(
             "{} acknowledged and {} unacknowledged increments; {} counters add up to {}",
             grouped(self.acknowledged),

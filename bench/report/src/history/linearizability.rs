@@ -22,14 +22,14 @@ const RULE: &str = "not-linearizable";
 
 /// The recorded operations of one client.
 #[derive(Debug, Clone)]
-pub struct ClientHistory<'a> {
+pub(crate) struct ClientHistory<'a> {
     /// The client's name.
-    pub client: &'a str,
-    pub rows: &'a [HistoryRow],
+    pub(crate) client: &'a str,
+    pub(crate) rows: &'a [HistoryRow],
     /// The error bound of its instants.
-    pub bound_nanos: u64,
+    pub(crate) bound_nanos: u64,
     /// When its memory for the window's operations was full.
-    pub cut_nanos: Option<u64>,
+    pub(crate) cut_nanos: Option<u64>,
 }
 
 /// The results for a run's recorded histories.
@@ -69,7 +69,7 @@ impl Linearizability {
     }
 
     /// The number of operations that were checked.
-    pub fn operations(&self) -> u64 {
+    fn operations(&self) -> u64 {
         let parts = [&self.window, &self.closing];
         parts
             .into_iter()
@@ -88,7 +88,7 @@ impl Linearizability {
     }
 
     /// The first violation, with the part of the run in which it occurred.
-    pub fn violation(&self) -> Option<String> {
+    pub(crate) fn violation(&self) -> Option<String> {
         let parts = [
             ("in the closing batches", &self.closing),
             ("in the warm-up or the measured window", &self.window),
@@ -104,19 +104,19 @@ impl Linearizability {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct SectionChecked {
     /// The number of operations that were checked.
-    pub operations: u64,
+    pub(crate) operations: u64,
     /// The number of their records.
-    pub records: u64,
+    pub(crate) records: u64,
     /// The number of records that had a delete. Their gets that found nothing were left out.
-    pub deleted_records: u64,
+    pub(crate) deleted_records: u64,
     /// The number of recorded operations that were left out because they came after the moment when memory was full.
-    pub behind_cut: u64,
+    pub(crate) behind_cut: u64,
     /// The median time between the two instants of an operation.
-    pub median_interval_us: f64,
+    pub(crate) median_interval_us: f64,
     /// The number of pairs of a write and a read of the same record, where the read was sent after the write had been answered.
-    pub ordered_pairs: u64,
+    pub(crate) ordered_pairs: u64,
     /// The shortest history that is not linearizable, as text.
-    pub violation: Option<String>,
+    pub(crate) violation: Option<String>,
 }
 
 /// Checks all records of one part.

@@ -16,7 +16,7 @@ use super::violation::Violation;
 use crate::text::{counted, grouped, millis_text};
 
 /// The name of the rule.
-pub(crate) const RULE: &str = "stale-members";
+const RULE: &str = "stale-members";
 
 /// What the readers of the members have found.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

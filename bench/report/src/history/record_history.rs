@@ -25,7 +25,7 @@ pub(super) struct RecordHistories<'a>(BTreeMap<u64, Vec<RecordedEvent<'a>>>);
 
 #[derive(Debug)]
 pub(super) struct RecordHistory<'a> {
-    pub(super) record: u64,
+    record: u64,
     pub(super) events: Vec<RecordedEvent<'a>>,
 }
 

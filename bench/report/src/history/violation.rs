@@ -8,22 +8,22 @@ const NANOS_PER_SEC: f64 = 1e9;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Violation {
     /// The rule that has found it.
-    pub rule: String,
-    pub key: String,
+    rule: String,
+    pub(crate) key: String,
     /// In the order in which they began.
-    pub operations: Vec<ShownOperation>,
+    pub(crate) operations: Vec<ShownOperation>,
 }
 
 /// Its times are seconds of the measured window, or `None` if they are unknown.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShownOperation {
-    pub is_read: bool,
+    pub(crate) is_read: bool,
     /// Like `read write 7 of writer 1`.
-    pub text: String,
+    text: String,
     /// The number of the server that has answered, if it is known.
-    pub member: Option<u16>,
-    pub begin_secs: Option<f64>,
-    pub end_secs: Option<f64>,
+    pub(crate) member: Option<u16>,
+    pub(super) begin_secs: Option<f64>,
+    end_secs: Option<f64>,
 }
 
 impl Violation {

@@ -22,9 +22,9 @@ pub struct Offset {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Rate {
     /// The seconds that it gains per second of this node's clock.
-    pub gains: f64,
+    pub(crate) gains: f64,
     /// The error bound of the rate.
-    pub bound: f64,
+    pub(crate) bound: f64,
 }
 
 impl Rate {

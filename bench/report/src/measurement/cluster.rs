@@ -23,7 +23,7 @@ pub struct Retries {
 
 impl Retries {
     /// Adds another worker's, or another client's.
-    pub fn add(&mut self, other: &Self) {
+    pub(super) fn add(&mut self, other: &Self) {
         add_fields!(self, other: groups resent redirected);
         self.longest_pause_secs = self.longest_pause_secs.max(other.longest_pause_secs);
     }
@@ -55,9 +55,9 @@ impl Trouble {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staleness {
     /// Operations by the number of committed entries that their replica knew of and had not applied.
-    pub entries: Spread,
+    pub(crate) entries: Spread,
     /// Operations by the milliseconds since their replica's last contact with its leader.
-    pub heard_millis: Spread,
+    pub(crate) heard_millis: Spread,
 }
 
 impl Staleness {
@@ -68,7 +68,7 @@ impl Staleness {
         self.heard_millis.note(millis as u64, operations);
     }
 
-    pub fn add(&mut self, other: &Self) {
+    pub(super) fn add(&mut self, other: &Self) {
         self.entries.add(&other.entries);
         self.heard_millis.add(&other.heard_millis);
     }
@@ -76,9 +76,9 @@ impl Staleness {
 
 /// A histogram of numbers by size: the count of zeros, then the count for each number of binary digits; and the maximum.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Spread {
-    pub by_digits: Vec<u64>,
-    pub max: u64,
+pub(crate) struct Spread {
+    by_digits: Vec<u64>,
+    pub(crate) max: u64,
 }
 
 impl Spread {
@@ -97,7 +97,7 @@ impl Spread {
     }
 
     /// A bound that this share of the numbers, 0 to 1, does not exceed: a power of two less one.
-    pub fn at_most(&self, share: f64) -> u64 {
+    pub(crate) fn at_most(&self, share: f64) -> u64 {
         let all: u64 = self.by_digits.iter().sum();
         let mut below = 0;
         for (digits, count) in self.by_digits.iter().enumerate() {

@@ -63,7 +63,7 @@ impl ClusterFigures {
     }
 
     /// The retries as text.
-    pub fn retries_in_words(&self) -> String {
+    pub(crate) fn retries_in_words(&self) -> String {
         format!(
             "{} groups were resent, {} connections were lost; the longest pause was {:.3} s",
             grouped(self.retries.resent),

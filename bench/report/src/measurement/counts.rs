@@ -47,7 +47,7 @@ impl Counts {
     }
 
     /// Operations on the wire, where a read-modify-write, a compare-and-set or a read with a fill counts as two.
-    pub fn asked(&self) -> u64 {
+    pub(crate) fn asked(&self) -> u64 {
         self.ops() + self.read_modify_writes + self.compare_and_sets + self.conflicts + self.fills
     }
 
@@ -138,7 +138,7 @@ pub struct Account {
 
 impl Account {
     /// Whether every request was answered, so that the server can still be asked.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         self.unknown.total() == 0 && !self.is_lost
     }
 }
@@ -209,7 +209,7 @@ impl Offered {
     }
 
     /// The mean waits of an operation in microseconds: for unanswered requests, and for the client itself.
-    pub fn waits_us(&self) -> (f64, f64) {
+    pub(crate) fn waits_us(&self) -> (f64, f64) {
         let each = |micros: u64| micros as f64 / (self.arrived as f64).max(1.0);
         (each(self.blocked_micros), each(self.tardy_micros))
     }

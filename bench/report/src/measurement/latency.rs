@@ -43,7 +43,7 @@ pub enum LatencyPart {
 }
 
 impl LatencyPart {
-    pub const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::Total,
         Self::Fill,
         Self::Queue,
@@ -53,11 +53,11 @@ impl LatencyPart {
     ];
 
     /// Whether the part is known only if the servers report their time.
-    pub fn is_told(self) -> bool {
+    pub(crate) fn is_told(self) -> bool {
         matches!(self, Self::Server | Self::Network)
     }
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Total => "total",
             Self::Fill => "fill",
@@ -79,7 +79,7 @@ impl LatencyPart {
 
     /// Converts a histogram to this driver's bounds, so that histograms with other bounds can be added and compared. Values
     /// beyond the greatest bucket count there.
-    pub fn of_our_bounds(self, read: &Histogram<u64>) -> Histogram<u64> {
+    pub(crate) fn of_our_bounds(self, read: &Histogram<u64>) -> Histogram<u64> {
         let mut histogram = self.histogram();
         for bucket in read.iter_recorded() {
             histogram.saturating_record_n(bucket.value_iterated_to(), bucket.count_at_value());
@@ -88,7 +88,7 @@ impl LatencyPart {
     }
 
     /// An empty histogram for this part.
-    pub fn histogram(self) -> Histogram<u64> {
+    pub(crate) fn histogram(self) -> Histogram<u64> {
         Histogram::new_with_bounds(1, LATENCY_NANOS_MAX, self.significant_digits())
             .expect("the bounds and digits are among the allowed ones")
     }
@@ -149,18 +149,18 @@ pub struct PackedLatencies {
 
 impl PackedLatencies {
     /// Whether the part has no values.
-    pub fn is_empty(&self, part: LatencyPart) -> bool {
+    pub(crate) fn is_empty(&self, part: LatencyPart) -> bool {
         self.parts[part as usize].is_empty()
     }
 
     /// The size in bytes.
     #[cfg(test)]
-    pub fn bytes(&self) -> usize {
+    fn bytes(&self) -> usize {
         self.parts.iter().chain(&self.kinds).map(Vec::len).sum()
     }
 
     /// The original histogram of a part.
-    pub fn histogram(&self, part: LatencyPart) -> Histogram<u64> {
+    pub(crate) fn histogram(&self, part: LatencyPart) -> Histogram<u64> {
         unpacked(&self.parts[part as usize], part).unwrap_or_else(|| part.histogram())
     }
 
@@ -220,7 +220,7 @@ impl Latencies {
     }
 
     /// Replaces the histogram of a part.
-    pub fn set(&mut self, part: LatencyPart, histogram: Histogram<u64>) {
+    pub(crate) fn set(&mut self, part: LatencyPart, histogram: Histogram<u64>) {
         self.parts[part as usize] = histogram;
     }
 
@@ -316,7 +316,7 @@ impl Latencies {
     }
 
     /// The mean and the percentiles of a part in microseconds; `None` when it has no values.
-    pub fn micros(&self, part: LatencyPart) -> Option<LatencyMicros> {
+    pub(crate) fn micros(&self, part: LatencyPart) -> Option<LatencyMicros> {
         LatencyMicros::of(self.of(part))
     }
 }

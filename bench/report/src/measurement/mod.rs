@@ -6,7 +6,7 @@ pub mod cluster_figures;
 pub mod counts;
 pub mod latency;
 pub mod pauses;
-pub mod statistics;
+pub(crate) mod statistics;
 
 /// Adds the named fields of one value to those of another.
 macro_rules! add_fields {

@@ -2,7 +2,7 @@
 //! empty ones.
 
 /// The middle value of a list, 0 when it is empty; the mean of the middle two when even.
-pub fn median(values: impl IntoIterator<Item = u64>) -> f64 {
+pub(crate) fn median(values: impl IntoIterator<Item = u64>) -> f64 {
     let mut sorted: Vec<u64> = values.into_iter().collect();
     sorted.sort_unstable();
     match (sorted.len(), sorted.len() / 2) {
@@ -13,12 +13,12 @@ pub fn median(values: impl IntoIterator<Item = u64>) -> f64 {
 }
 
 /// The mean of a list, 0 when it is empty.
-pub fn mean(values: &[f64]) -> f64 {
+pub(crate) fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / (values.len() as f64).max(1.0)
 }
 
 /// The standard error of the mean of a list, 0 with fewer than two values.
-pub fn standard_error(values: &[f64]) -> f64 {
+pub(crate) fn standard_error(values: &[f64]) -> f64 {
     let (count, mean) = (values.len() as f64, mean(values));
     let squares: f64 = values.iter().map(|value| (value - mean).powi(2)).sum();
     match values.len() {
@@ -29,14 +29,14 @@ pub fn standard_error(values: &[f64]) -> f64 {
 
 /// How many standard deviations a sum of squares with this many degrees of freedom is above the expected one, by Wilson and
 /// Hilferty's cube root; 0 without freedom.
-pub fn chi_squared_sigmas(sum: f64, freedom: f64) -> f64 {
+pub(crate) fn chi_squared_sigmas(sum: f64, freedom: f64) -> f64 {
     let variance = 2.0 / (9.0 * freedom);
     let sigmas = ((sum / freedom).cbrt() - 1.0 + variance) / variance.sqrt();
     if sigmas.is_finite() { sigmas } else { 0.0 }
 }
 
 /// The change from one figure to another as text, `+5.1 %`. A change from 0 has no percentage.
-pub fn change(from: f64, to: f64) -> String {
+pub(crate) fn change(from: f64, to: f64) -> String {
     match from == 0.0 {
         true => "from nothing".into(),
         false => format!("{:+.1} %", 100.0 * (to - from) / from),

@@ -10,7 +10,7 @@ use crate::text::{counted, grouped};
 use crate::verdict::CheckedRule;
 
 /// Writes all that is known of a run.
-pub(crate) fn write(summary: &Summary, lines: &mut Lines) {
+pub(super) fn write(summary: &Summary, lines: &mut Lines) {
     verdict_lines::write_all(summary, lines);
     overview::violation(summary, lines);
     overview::operations(summary, lines);

@@ -1,7 +1,7 @@
 //! The summary as text for the terminal. Start at `report`.
 
-pub mod details;
-pub mod lines;
-pub mod overview;
+mod details;
+mod lines;
+mod overview;
 pub mod report;
-pub mod verdict_lines;
+mod verdict_lines;

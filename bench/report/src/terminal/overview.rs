@@ -22,7 +22,7 @@ const QUEUED_MAX: f64 = 0.8;
 const QUEUE_LONG: f64 = 200_000.0;
 
 /// Writes what a run came to in short. An INVALID run begins with its cause.
-pub(crate) fn write(summary: &Summary, lines: &mut Lines) {
+pub(super) fn write(summary: &Summary, lines: &mut Lines) {
     if summary.verdict != Verdict::Invalid {
         figures(summary, lines);
         verdict_lines::write_short(summary, lines);
@@ -70,7 +70,7 @@ fn figures(summary: &Summary, lines: &mut Lines) {
 }
 
 /// One line for each operation that proves a wrong answer.
-pub(crate) fn violation(summary: &Summary, lines: &mut Lines) {
+pub(super) fn violation(summary: &Summary, lines: &mut Lines) {
     let Some(violation) = &summary.violation else {
         return;
     };
@@ -89,13 +89,13 @@ pub(crate) fn violation(summary: &Summary, lines: &mut Lines) {
     }
 }
 
-pub(crate) fn member_reads(summary: &Summary, lines: &mut Lines) {
+pub(super) fn member_reads(summary: &Summary, lines: &mut Lines) {
     if let Some(reads) = &summary.member_reads {
         lines.add("members", reads.words());
     }
 }
 
-pub(crate) fn failures(summary: &Summary, lines: &mut Lines) {
+pub(super) fn failures(summary: &Summary, lines: &mut Lines) {
     if let Some(share) = summary.failed_share {
         lines.add("failed", failures_in_words(share));
     }
@@ -136,7 +136,7 @@ fn differing_kinds(summary: &Summary, lines: &mut Lines) {
 }
 
 /// The figures of an INVALID run do not show its limit.
-pub(crate) fn bottleneck(summary: &Summary, lines: &mut Lines) {
+pub(super) fn bottleneck(summary: &Summary, lines: &mut Lines) {
     if summary.verdict == Verdict::Invalid {
         return;
     }
@@ -189,7 +189,7 @@ fn own_queue(summary: &Summary, lines: &mut Lines) {
 }
 
 /// How the load was spread over the servers, and where the programs ran.
-pub(crate) fn deployment(summary: &Summary, lines: &mut Lines) {
+pub(super) fn deployment(summary: &Summary, lines: &mut Lines) {
     let deployment = summary.deployment.clone().unwrap_or_default();
     if summary.per_server.len() > 1 && summary.cluster.is_none() {
         let partitions = { deployment.partitions }.map_or(String::new(), |it| format!("{it} "));
@@ -247,7 +247,7 @@ fn emulation(summary: &Summary, testbed: &Testbed, lines: &mut Lines) {
 }
 
 /// What was answered, and how fast.
-pub(crate) fn operations(summary: &Summary, lines: &mut Lines) {
+pub(super) fn operations(summary: &Summary, lines: &mut Lines) {
     if let Some(name) = summary.store_name() {
         lines.add("store", name);
     }
@@ -293,7 +293,7 @@ pub(crate) fn operations(summary: &Summary, lines: &mut Lines) {
 }
 
 /// What became of values, operations and acknowledged writes.
-pub(crate) fn checks(summary: &Summary, lines: &mut Lines) {
+pub(super) fn checks(summary: &Summary, lines: &mut Lines) {
     let mut states = format!("{} passed", rules_in(summary, "passed"));
     if let failed @ 1.. = rules_in(summary, "failed") {
         states += &format!(", {failed} failed");
@@ -315,7 +315,7 @@ pub(crate) fn checks(summary: &Summary, lines: &mut Lines) {
 }
 
 /// The word for a rule's outcome. Only a finding that makes the run INVALID is a failure.
-pub(crate) fn state(rule: &str, outcome: CheckOutcome) -> &'static str {
+pub(super) fn state(rule: &str, outcome: CheckOutcome) -> &'static str {
     match (outcome, verdict_of(rule)) {
         (CheckOutcome::Spoke, Some(Verdict::Qualified)) => "caveat",
         (CheckOutcome::Spoke, Some(Verdict::Valid) | None) => "note",

@@ -9,12 +9,12 @@ use crate::verdict::{CheckOutcome, Concern, Finding, Verdict, causes};
 const REASONS_MAX: usize = 6;
 
 /// Writes the verdict with all findings.
-pub(crate) fn write_all(summary: &Summary, lines: &mut Lines) {
+pub(super) fn write_all(summary: &Summary, lines: &mut Lines) {
     write(summary, &summary.findings, lines);
 }
 
 /// Writes the verdict with its causes. A sound run without notes takes one line.
-pub(crate) fn write_short(summary: &Summary, lines: &mut Lines) {
+pub(super) fn write_short(summary: &Summary, lines: &mut Lines) {
     let mut findings = summary.findings.clone();
     findings.retain(|finding| needs_line(summary, finding));
     let mut shown = causes(&findings);

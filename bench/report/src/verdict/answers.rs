@@ -237,7 +237,7 @@ fn store_totals(facts: &Facts) -> Checked {
 }
 
 /// Compares the client's and the server's counts of one account, kind by kind; `None` if they agree.
-pub fn counts_do_not_fit(account: &Account) -> Option<String> {
+pub(crate) fn counts_do_not_fit(account: &Account) -> Option<String> {
     let (answered, unknown) = (account.answered, account.unknown);
     let served = account.served?;
     let kinds = [

@@ -22,7 +22,7 @@ pub(super) fn verdict_of(rule: &str) -> Verdict {
     judgement.verdict()
 }
 
-pub fn good() -> Facts {
+pub(crate) fn good() -> Facts {
     let kinds = Kinds {
         gets: 950_000,
         hits: 950_000,

@@ -113,74 +113,74 @@ pub enum Leftover {
 
 /// The facts of all clients together.
 #[derive(Debug, Clone)]
-pub struct RunFacts {
+pub(crate) struct RunFacts {
     /// What does not belong together in the files of clients and servers, as sentences; `None` if none were read, or they
     /// have no run id.
-    pub misfits: Option<Vec<String>>,
+    pub(crate) misfits: Option<Vec<String>>,
     /// Operations answered in each second of the window.
-    pub ops: Vec<u64>,
+    pub(crate) ops: Vec<u64>,
     /// The clients' windows.
-    pub windows: Vec<Window>,
-    pub measured_secs: f64,
-    pub is_open_loop: bool,
+    pub(crate) windows: Vec<Window>,
+    pub(crate) measured_secs: f64,
+    pub(crate) is_open_loop: bool,
     /// The total latency of each measured operation.
-    pub latency_nanos: Histogram<u64>,
+    pub(crate) latency_nanos: Histogram<u64>,
     /// The mean number of operations in progress, which the client counts directly, divided by throughput times mean latency.
     /// In an open loop the arrival rate replaces the throughput. `None` when nothing was measured.
-    pub littles_law_ratio: Option<f64>,
+    pub(crate) littles_law_ratio: Option<f64>,
     /// The number of operations in the recorded histories that were checked; `None` when none were recorded. It is 0
     /// if no read followed a write.
-    pub histories: Option<u64>,
+    pub(crate) histories: Option<u64>,
     /// A recorded history that is not linearizable, as text.
-    pub violation: Option<String>,
+    pub(crate) violation: Option<String>,
     /// The number of records with deletes. The histories leave out their gets that found nothing.
-    pub deleted_records: u64,
+    pub(crate) deleted_records: u64,
     /// `None` if no member was read.
-    pub member_reads: Option<MemberReads>,
+    pub(crate) member_reads: Option<MemberReads>,
     /// The first stale read of a member, unless the store allows those.
-    pub member_violation: Option<Violation>,
+    pub(crate) member_violation: Option<Violation>,
     /// The outcome of the audit of acknowledged writes; `None` when it was not asked for.
-    pub audit: Option<Audit>,
+    pub(crate) audit: Option<Audit>,
     /// `None` if the mix has no increments.
-    pub increments: Option<IncrementAudit>,
-    pub machines: Vec<Machine>,
+    pub(crate) increments: Option<IncrementAudit>,
+    pub(crate) machines: Vec<Machine>,
     /// Whether the links are those of a testbed, which is built to fill them.
-    pub has_emulated_links: bool,
+    pub(crate) has_emulated_links: bool,
     /// The servers that told how much they served in the window.
-    pub served: Vec<ServedRate>,
+    pub(crate) served: Vec<ServedRate>,
 }
 
 /// A server's operations a second in the window.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ServedRate {
-    pub address: String,
+pub(crate) struct ServedRate {
+    pub(crate) address: String,
     /// By the counts of all clients.
-    pub answered: f64,
+    pub(crate) answered: f64,
     /// By the server's own counts and clock.
-    pub served: f64,
+    pub(crate) served: f64,
     /// What both may differ by, because they look at slightly different moments.
-    pub slack: f64,
+    pub(crate) slack: f64,
 }
 
 /// The resources of a machine in the window.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Machine {
+pub(crate) struct Machine {
     /// The name that reasons use: `client-node1`, `the servers' machines`.
-    pub name: String,
+    pub(crate) name: String,
     /// `None` when there are no samples of the window.
-    pub usage: Option<Usage>,
+    pub(crate) usage: Option<Usage>,
     /// The cores that the run's own programs used there, on average.
-    pub own_cores: f64,
+    pub(crate) own_cores: f64,
 }
 
 /// When a client measured, by client 0's clock.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Window {
-    pub client: String,
+pub(crate) struct Window {
+    pub(crate) client: String,
     /// The start, in seconds since 1970.
-    pub start_secs: f64,
+    pub(crate) start_secs: f64,
     /// The error bound of the start.
-    pub bound_secs: f64,
+    pub(crate) bound_secs: f64,
 }
 
 /// The result of comparing sampled reads with the writes of all workers of a client.
@@ -246,10 +246,10 @@ pub struct Stalls {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
     /// The source of the answers: a server's address, or `every server`.
-    pub who: String,
+    pub(super) who: String,
     /// The first second, counted from 1.
-    pub first: u64,
-    pub last: u64,
+    pub(crate) first: u64,
+    pub(crate) last: u64,
 }
 
 impl Gap {

@@ -53,7 +53,7 @@ impl Concern<'_> {
 /// The outcome of a check, by its name in `summary.json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum CheckOutcome {
+pub(crate) enum CheckOutcome {
     /// The check does not apply here, was not asked for, or the run is too small for it.
     NotAsked,
     Fine,
@@ -64,7 +64,7 @@ pub enum CheckOutcome {
 
 impl CheckOutcome {
     /// The word for readers.
-    pub fn state(self) -> &'static str {
+    pub(crate) fn state(self) -> &'static str {
         match self {
             Self::Fine => "passed",
             Self::Spoke => "failed",
@@ -76,10 +76,10 @@ impl CheckOutcome {
 /// A rule's line in the section *what was checked*.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct CheckedRule {
-    pub rule: String,
-    pub outcome: CheckOutcome,
+    pub(crate) rule: String,
+    pub(crate) outcome: CheckOutcome,
     /// How much data the rule had, or why it had none.
-    pub on: String,
+    pub(crate) on: String,
 }
 
 /// Adds the key `state`, which follows from the outcome.
@@ -97,9 +97,9 @@ impl Serialize for CheckedRule {
 /// A rule's finding.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Finding {
-    pub rule: String,
+    pub(crate) rule: String,
     /// A sentence: what was expected, what was seen, what to do.
-    pub reason: String,
+    pub(crate) reason: String,
     /// The figure that this finding puts in doubt, even if its rule is only a setting. Without it, the rule decides.
     #[serde(default)]
     pub(super) figure: Option<String>,
@@ -158,8 +158,8 @@ pub(super) fn not_made(why: impl Into<String>) -> Checked {
 /// The results of several rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Judgement {
-    pub findings: Vec<Finding>,
-    pub checked: Vec<CheckedRule>,
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) checked: Vec<CheckedRule>,
 }
 
 impl Judgement {
@@ -185,7 +185,7 @@ impl Judgement {
         self.checked.push(CheckedRule { rule, outcome, on });
     }
 
-    pub fn add(&mut self, other: Self) {
+    pub(crate) fn add(&mut self, other: Self) {
         self.findings.extend(other.findings);
         self.checked.extend(other.checked);
     }

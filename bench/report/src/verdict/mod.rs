@@ -49,18 +49,19 @@ mod run_tests;
 #[cfg(test)]
 mod timing_tests;
 #[cfg(test)]
-pub use client_tests::good;
+pub(crate) use client_tests::good;
 
 pub use answers::MISSES_A_CLIENT;
-pub use answers::counts_do_not_fit;
+pub(crate) use answers::counts_do_not_fit;
 pub(crate) use causes::causes;
 pub use examples::{Example, ExampleKind};
 pub use facts::{
-    ClockComparison, Delays, Facts, FailedOperations, Leftover, Machine, ObservedServer, RunFacts,
-    ServedRate, StaleReads, Stalls, Window,
+    ClockComparison, Delays, Facts, FailedOperations, Leftover, ObservedServer, StaleReads, Stalls,
 };
+pub(crate) use facts::{Machine, RunFacts, ServedRate, Window};
+pub(crate) use judgement::CheckOutcome;
 pub(crate) use judgement::Concern;
-pub use judgement::{CheckOutcome, CheckedRule, Finding, Judgement, Verdict};
+pub use judgement::{CheckedRule, Finding, Judgement, Verdict};
 use judgement::{THROUGHPUT_AND_LATENCY, not_asked};
 pub(crate) use resources::{LINK_FULL, is_store_on_loopback};
 pub use rules::markdown;
@@ -75,7 +76,7 @@ const REQUESTED_CHECKS: [&str; 3] = ["not-linearizable", "lost-writes", "wrong-c
 
 impl Judgement {
     /// Adds a finding for missing data, and sorts everything by the table of rules.
-    pub fn finished(mut self) -> Self {
+    pub(crate) fn finished(mut self) -> Self {
         let mut missing: Vec<(&str, Vec<&str>)> = Vec::new();
         for CheckedRule { rule, outcome, on } in &self.checked {
             // A note without data stays a note.
@@ -103,20 +104,20 @@ impl Judgement {
     }
 
     /// The most severe verdict of all findings.
-    pub fn verdict(&self) -> Verdict {
+    pub(crate) fn verdict(&self) -> Verdict {
         let verdicts = self.findings.iter().filter_map(|it| verdict_of(&it.rule));
         verdicts.max().unwrap_or_default()
     }
 }
 
 /// Whether this rule looks at one client only.
-pub fn is_of_a_client(rule: &str) -> bool {
+pub(crate) fn is_of_a_client(rule: &str) -> bool {
     let rule = RULES.get(place(rule));
     rule.is_some_and(|rule| matches!(rule.check, Check::Client(_) | Check::ClientOrDoubt(..)))
 }
 
 /// Applies the rules for one client.
-pub fn judge(facts: &Facts) -> Judgement {
+pub(crate) fn judge(facts: &Facts) -> Judgement {
     let mut judgement = Judgement::default();
     for rule in &RULES {
         match rule.check {
@@ -133,7 +134,7 @@ pub fn judge(facts: &Facts) -> Judgement {
 }
 
 /// Applies the rules for all clients together.
-pub fn judge_run(facts: &RunFacts) -> Judgement {
+pub(crate) fn judge_run(facts: &RunFacts) -> Judgement {
     let mut judgement = Judgement::default();
     for rule in &RULES {
         if let Check::Run(check) | Check::EachAndAll(check) = rule.check {
@@ -144,7 +145,7 @@ pub fn judge_run(facts: &RunFacts) -> Judgement {
 }
 
 /// Takes the place of [`judge_run`] in one of several clients. It leaves most of the run's rules to the merge.
-pub fn judge_one_of_several(facts: &RunFacts) -> Judgement {
+pub(crate) fn judge_one_of_several(facts: &RunFacts) -> Judgement {
     let mut judgement = Judgement::default();
     for rule in &RULES {
         let checked = match rule.check {

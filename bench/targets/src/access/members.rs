@@ -92,7 +92,7 @@ impl StoreAccess {
     }
 
     /// The index of the first server that acknowledges a write. The attempts overlap, because some servers may hang.
-    pub(crate) async fn search<P: StoreProtocol>(
+    pub(super) async fn search<P: StoreProtocol>(
         &self,
         first: usize,
         limit: Duration,

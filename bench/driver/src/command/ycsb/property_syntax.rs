@@ -16,7 +16,7 @@ const BLANKS: [char; 3] = [' ', '\t', '\u{C}'];
 ///
 /// # Errors
 /// The number of a line that is not text, or has a malformed escape.
-pub(crate) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let (mut pairs, mut joined) = (Vec::new(), String::new());
     // The empty line ends a continuation at the end of the text.
     for (number, line) in (1..).zip(text.lines().chain([""])) {

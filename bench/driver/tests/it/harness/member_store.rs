@@ -16,7 +16,7 @@ const REFUSAL: &[u8] = b"-READONLY try another\r\n";
 
 /// The conduct of member 0 after the fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Deposed {
+pub(crate) enum Deposed {
     Refuses,
     FallsSilent,
     /// Executes each command, and answers it with an error.
@@ -41,15 +41,15 @@ struct State {
     written: Vec<Vec<u8>>,
 }
 
-pub struct MemberStore {
+pub(crate) struct MemberStore {
     /// With commas.
-    pub hosts: String,
+    pub(crate) hosts: String,
     deposed: Deposed,
     state: Mutex<State>,
 }
 
 impl MemberStore {
-    pub fn start(deposed: Deposed) -> Arc<Self> {
+    pub(crate) fn start(deposed: Deposed) -> Arc<Self> {
         let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
         let store = Arc::new(Self {
@@ -69,7 +69,7 @@ impl MemberStore {
         store
     }
 
-    pub fn written(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn written(&self) -> Vec<Vec<u8>> {
         self.state.lock().unwrap().written.clone()
     }
 

@@ -1,8 +1,8 @@
 //! Shared parts of the driver's tests: correct and faulty servers in this process, and the client program.
 
-pub mod member_store;
-pub mod proxy;
-pub mod unfinished_store;
+pub(crate) mod member_store;
+pub(crate) mod proxy;
+pub(crate) mod unfinished_store;
 
 use std::collections::HashMap;
 use std::net::TcpListener;
@@ -24,18 +24,18 @@ use batchkv_store::{Engine, Partitioned, Usage, WindowOperation};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
-pub const PARTITIONS: u32 = 64;
+pub(crate) const PARTITIONS: u32 = 64;
 
 /// A server in this process.
-pub struct Server {
-    pub address: String,
+pub(crate) struct Server {
+    pub(crate) address: String,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<Snapshot>>,
 }
 
 impl Server {
     /// Server `index` of `servers`, with the default engine.
-    pub fn start(index: u32, servers: u32) -> Self {
+    pub(crate) fn start(index: u32, servers: u32) -> Self {
         let engine = Partitioned::new(PARTITIONS, None);
         Self::executing((index, servers), move |map| {
             ImmediateExecutor::new(engine, map, index).listing()
@@ -43,28 +43,28 @@ impl Server {
     }
 
     /// A single server with this memory limit.
-    pub fn small(max_memory_bytes: u64) -> Self {
+    pub(crate) fn small(max_memory_bytes: u64) -> Self {
         Self::with(0, 1, Partitioned::new(PARTITIONS, Some(max_memory_bytes)))
     }
 
     /// A single server that stores nothing and records the requested operations in order.
-    pub fn noting(asked: Asked) -> Self {
+    pub(crate) fn noting(asked: Asked) -> Self {
         Self::with(0, 1, Noting(asked))
     }
 
     /// A single server with a fault.
-    pub fn lying(lie: Lie) -> Self {
+    pub(crate) fn lying(lie: Lie) -> Self {
         Self::with(0, 1, Liar::new(lie))
     }
 
     /// Server `index` of `servers`, with this engine.
-    pub fn with(index: u32, servers: u32, engine: impl Engine) -> Self {
+    pub(crate) fn with(index: u32, servers: u32, engine: impl Engine) -> Self {
         let executor = move |map| ImmediateExecutor::new(engine, map, index);
         Self::executing((index, servers), executor)
     }
 
     /// Server `index` of `servers`, with an executor that is built for its partition map.
-    pub fn executing<X: Executor>(
+    pub(crate) fn executing<X: Executor>(
         (index, servers): (u32, u32),
         executor: impl FnOnce(Arc<SharedMap>) -> X + Send + 'static,
     ) -> Self {
@@ -109,14 +109,14 @@ impl Server {
     }
 
     /// Stops the server and returns its totals.
-    pub fn stop(mut self) -> Snapshot {
+    pub(crate) fn stop(mut self) -> Snapshot {
         drop(self.stop.take());
         self.thread.take().unwrap().join().unwrap()
     }
 }
 
 /// Operations: whether each is a put, and its record.
-pub type Asked = Arc<Mutex<Vec<(bool, u64)>>>;
+pub(crate) type Asked = Arc<Mutex<Vec<(bool, u64)>>>;
 
 struct Noting(Asked);
 
@@ -152,7 +152,7 @@ impl Engine for Noting {
 
 /// The fault of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Lie {
+pub(crate) enum Lie {
     /// Acknowledges overwrites, but keeps the first value.
     DropsOverwrites,
     /// Acknowledges overwrites of the hottest 33 records, but keeps the first value.
@@ -304,14 +304,14 @@ impl Engine for Liar {
 }
 
 /// A small run that ends after a count of answers, so that a busy machine only makes it longer.
-pub const COUNTED: &str =
+pub(crate) const COUNTED: &str =
     "--records 5000 --batch-size 256 --tasks 6 --threads 2 --operations 40000";
 /// The same by time, for tests of a run's seconds.
-pub const SMALL: &str =
+pub(crate) const SMALL: &str =
     "--records 5000 --batch-size 256 --tasks 6 --threads 2 --secs 1 --warmup-secs 0";
 
 /// The client program with these arguments.
-pub fn program(words: &str) -> Command {
+pub(crate) fn program(words: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_batchkv-client"));
     command.args(words.split_whitespace());
     // The tests of a run check the whole output.
@@ -324,12 +324,12 @@ pub fn program(words: &str) -> Command {
 }
 
 /// Runs the client program; returns its exit status, output and error messages.
-pub fn client(words: &str) -> (i32, String, String) {
+pub(crate) fn client(words: &str) -> (i32, String, String) {
     outcome(program(words).output().unwrap())
 }
 
 /// Starts the two clients of a run, each with its arguments. Returns also the socket that reserves the port of their barrier.
-pub fn start_two(words: impl Fn(usize) -> String) -> (TcpSocket, [Child; 2]) {
+pub(crate) fn start_two(words: impl Fn(usize) -> String) -> (TcpSocket, [Child; 2]) {
     let (held, barrier) = held_port();
     let start = |index| {
         let words = words(index);
@@ -340,7 +340,7 @@ pub fn start_two(words: impl Fn(usize) -> String) -> (TcpSocket, [Child; 2]) {
 }
 
 /// Measures a server with two clients. Their files are where a merge of `scratch` looks for them.
-pub fn measure_with_two(server: &Server, scratch: &Scratch, words: &str) {
+pub(crate) fn measure_with_two(server: &Server, scratch: &Scratch, words: &str) {
     let (_held, clients) = start_two(|index| {
         let output = scratch.path().join(format!("client-node{}", index + 1));
         let (hosts, output) = (&server.address, output.display());
@@ -355,7 +355,7 @@ pub fn measure_with_two(server: &Server, scratch: &Scratch, words: &str) {
 }
 
 /// The exit status, output and error messages.
-pub fn outcome(output: Output) -> (i32, String, String) {
+pub(crate) fn outcome(output: Output) -> (i32, String, String) {
     let text = |bytes| String::from_utf8(bytes).unwrap();
     let complaints = text(output.stderr);
     assert!(!complaints.contains("panicked"), "{complaints}");
@@ -367,7 +367,7 @@ pub fn outcome(output: Output) -> (i32, String, String) {
 }
 
 /// The reasons of a rule in a run.
-pub fn reasons(summary: &serde_json::Value, rule: &str) -> Vec<String> {
+pub(crate) fn reasons(summary: &serde_json::Value, rule: &str) -> Vec<String> {
     let findings = summary["findings"].as_array().unwrap();
     let of_rule = findings.iter().filter(|finding| finding["rule"] == rule);
     of_rule
@@ -376,10 +376,10 @@ pub fn reasons(summary: &serde_json::Value, rule: &str) -> Vec<String> {
 }
 
 /// A directory for one test, which is removed at its end.
-pub struct Scratch(PathBuf);
+pub(crate) struct Scratch(PathBuf);
 
 impl Scratch {
-    pub fn new(test: &str) -> Self {
+    pub(crate) fn new(test: &str) -> Self {
         // One test may need several directories at a time.
         static NUMBER: AtomicUsize = AtomicUsize::new(0);
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
@@ -389,12 +389,12 @@ impl Scratch {
         Self(dir)
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.0
     }
 
     /// A summary in it.
-    pub fn summary(&self, below: &str) -> serde_json::Value {
+    pub(crate) fn summary(&self, below: &str) -> serde_json::Value {
         let path = self.0.join(below).join("summary.json");
         serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap()
     }

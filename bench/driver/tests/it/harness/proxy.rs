@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::thread;
 
 /// First byte of the body of a frame of answers, see `batchkv_protocol::frame`.
-pub const TAG_ANSWER: u8 = 6;
+pub(crate) const TAG_ANSWER: u8 = 6;
 
 /// Starts a proxy for `server` and returns its address. `pass` receives each frame, which begins with its length, and the
 /// socket that the frame was sent to.
-pub fn proxy(
+pub(crate) fn proxy(
     server: &str,
     pass: impl Fn(Vec<u8>, &TcpStream) -> io::Result<()> + Send + Sync + 'static,
 ) -> String {
@@ -54,6 +54,6 @@ fn forward(
 }
 
 /// Whether a frame, which begins with its length, contains answers.
-pub fn is_answer(frame: &[u8]) -> bool {
+pub(crate) fn is_answer(frame: &[u8]) -> bool {
     frame.get(4) == Some(&TAG_ANSWER)
 }

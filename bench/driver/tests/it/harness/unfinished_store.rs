@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::targets::bulk;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Flaw {
+pub(crate) enum Flaw {
     /// Replies `+(nil)` for a missing key.
     OwnNil,
     /// Answers only a connection's first read, and closes it at the next. An earlier close could pass for that of an idle connection.
@@ -64,13 +64,13 @@ type Command = Vec<Vec<u8>>;
 type Records = Mutex<HashMap<Vec<u8>, Vec<u8>>>;
 
 #[derive(Default)]
-pub struct UnfinishedStore {
-    pub url: String,
+pub(crate) struct UnfinishedStore {
+    pub(crate) url: String,
     flaws: Vec<Flaw>,
-    pub records: Records,
+    pub(crate) records: Records,
     log: Mutex<Vec<(String, String)>>,
     /// The most commands that one read has brought.
-    pub pipeline_max: AtomicU64,
+    pub(crate) pipeline_max: AtomicU64,
     commands: AtomicU64,
     connections: AtomicU64,
     is_dead: AtomicBool,
@@ -78,7 +78,7 @@ pub struct UnfinishedStore {
 }
 
 impl UnfinishedStore {
-    pub fn start(flaws: &[Flaw]) -> Arc<Self> {
+    pub(crate) fn start(flaws: &[Flaw]) -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let store = Arc::new(Self {
             url: format!("redis://{}", listener.local_addr().unwrap()),
@@ -100,7 +100,7 @@ impl UnfinishedStore {
     }
 
     /// The name and the key of each get, set and delete since the last call.
-    pub fn take_log(&self) -> Vec<(String, String)> {
+    pub(crate) fn take_log(&self) -> Vec<(String, String)> {
         std::mem::take(&mut self.log.lock().unwrap())
     }
 
@@ -257,7 +257,7 @@ fn is_meant(name: &str, key: &str) -> bool {
 }
 
 /// Removes the first command from `input`, if it is complete.
-pub fn take_command(input: &mut Vec<u8>) -> Option<Command> {
+pub(crate) fn take_command(input: &mut Vec<u8>) -> Option<Command> {
     let mut at = 0;
     let number = |at: &mut usize| {
         let end = *at + input.get(*at..)?.iter().position(|it| *it == b'\n')?;
