@@ -11,12 +11,12 @@
 //!                                                     StaleReadDetector (a word a record) <---+
 //! ```
 //!
-//! Start reading at [`spec`] (the options), then [`chooser`] (the choice of records), [`stream`] (the hot loop) and [`zipf`]
-//! (its core, which samples the distributions of [`distribution`]). No two modules use each other; all use [`error`].
+//! Start reading at [`spec`] (the options), then `chooser` (the choice of records), `stream` (the hot loop) and [`zipf`]
+//! (its core, which samples the distributions of [`distribution`]). No two modules use each other; all use `error`.
 //!
-//! - Checks of answers: [`values`], [`stale_reads`] and [`presence`]. [`history`] checks all operations on a key of the
+//! - Checks of answers: [`values`], `stale_reads` and [`presence`]. [`history`] checks all operations on a key of the
 //!   [`watchlist`].
-//! - Division among workers: [`load`] and [`inserts`] define which worker writes which record.
+//! - Division among workers: `load` and `inserts` define which worker writes which record.
 //! - Form of operations: [`keys`] turns records into keys, which may begin with a [`key_prefix`]. [`scans`] defines
 //!   the lengths of scans. Increments change [`counters`]. A [`ValueFormat`] can make values printable.
 //! - Comparison of runs: [`expected`] computes the share of operations for each part of the keys. [`mod@fingerprint`] tells

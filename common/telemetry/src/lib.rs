@@ -8,7 +8,7 @@
 //! - `link_counters` sums the traffic of the interfaces, and `shaping` finds the limits of qdiscs.
 //! - `process_tree` sums the resources of this process's descendants, and `listeners` finds their ports.
 //! - `thread_log` samples the threads of those processes, and finds the busiest one in a window.
-//! - [`resource_series`] is pure: rows of numbers, their file, and the growth of each counter between two moments.
+//! - `resource_series` is pure: rows of numbers, their file, and the growth of each counter between two moments.
 //! - [`csv_table`] writes and reads such a file.
 //! - [`container`] reads the limits that a container sets.
 //! - [`metrics`] serves a program's metrics to Prometheus.

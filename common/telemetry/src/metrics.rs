@@ -288,14 +288,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let figures: Figures = Arc::new(Vec::new);
-        tokio::spawn(serve(
-            listener,
-            figures,
-            Some(Arc::new(|| true)),
-            AccessControl::default(),
-            "",
-            "",
-        ));
+        let is_ready: IsReady = Arc::new(|| true);
+        let access = AccessControl::default();
+        tokio::spawn(serve(listener, figures, Some(is_ready), access, "1", "c"));
         let mut idle = Vec::new();
         for _ in 0..300 {
             idle.push(TcpStream::connect(address).await.unwrap());

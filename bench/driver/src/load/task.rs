@@ -302,12 +302,12 @@ impl Task {
             })
         };
         let mut timer = pin!(self.worker.timer(wake));
-        poll_fn(
-            |cx| match can_send(cx) || timer.as_mut().poll(cx).is_ready() {
-                true => Poll::Ready(()),
-                false => sleep.as_mut().poll(cx),
-            },
-        )
+        poll_fn(|cx| {
+            if can_send(cx) || timer.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(());
+            }
+            sleep.as_mut().poll(cx)
+        })
         .await;
     }
 

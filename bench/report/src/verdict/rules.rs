@@ -98,7 +98,7 @@ pub(super) const RULES: [Rule; 46] = [
     rule("client-stutters", Doubt(BOTH), Client(stutter::client_stutters),
         "the client's timer was over 20 ms late in more than a quarter of its samples"),
     rule("server-stutters", Doubt(BOTH), Client(stutter::server_stutters),
-        "over a quarter of a server's samples took over 20 ms longer than its fastest sample, and its load does not explain that"),
+        "over a quarter of a server's samples took over 20 ms longer than its fastest one, and its load does not explain that"),
     rule("missing-replicas", Doubt(BOTH), Client(resources::missing_replicas),
         "a cluster has fewer live replicas than `--replicas` at the start or end of the measured window"),
     rule("stalled", Doubt(BOTH), Client(timing::stalled),
