@@ -37,7 +37,7 @@ pub(super) enum ConnectFailure {
     #[error(transparent)]
     Connect(#[from] ConnectError),
     #[error(
-        "The server at {0} does not offer expiry, counters and conditional writes, which this workload needs; upgrade it."
+        "the server at {0} does not offer --ttl, incr, cas and F-atomic; upgrade it, or leave these out"
     )]
     NoUpdates(String),
 }

@@ -121,7 +121,8 @@ async fn work(
     let links = match WorkerConnections::connect(config, run, index, registry, &mut pumps).await {
         Ok(links) => Rc::new(links),
         Err(failure @ ConnectFailure::NoUpdates(_)) => {
-            let _ = report.send(Message::Failed(failure.to_string()));
+            let wrong = ConfigError::hosts(&config.hosts, &failure.to_string());
+            let _ = report.send(Message::WrongFlag(wrong));
             return;
         }
         Err(ConnectFailure::Connect(error)) => {

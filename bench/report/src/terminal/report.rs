@@ -33,7 +33,6 @@ mod tests {
     use crate::formats::summary::tests::example;
     use crate::history::audit::Audit;
     use crate::measurement::cluster_figures::ClusterFigures;
-    use crate::measurement::latency::{Latencies, LatencyPart};
     use crate::text::millis_text;
     use crate::verdict::{Judgement, good, judge};
 
@@ -93,8 +92,7 @@ mod tests {
     fn kinds_of_operations_have_lines_where_they_differ() {
         let mut summary = example(1, 3).summary;
         for (read_millis, differ) in [(5, true), (19, false)] {
-            let mut latencies = Latencies::default();
-            latencies.record(LatencyPart::Total, Duration::from_millis(20), 100);
+            let mut latencies = example(1, 3).latency.total();
             latencies.record_kind(Kind::Read, Duration::from_millis(read_millis), 95);
             latencies.record_kind(Kind::Update, Duration::from_millis(20), 5);
             summary.take_latencies(&latencies);
