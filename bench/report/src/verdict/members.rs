@@ -6,7 +6,9 @@ use crate::text::grouped;
 
 pub(super) fn stale_members(facts: &RunFacts) -> Checked {
     let Some(reads) = &facts.member_reads else {
-        return not_asked("only members are read, in a run with events or --check-linearizability");
+        return not_asked(
+            "only members are read, in a run with events or --check-linearizability; several clients are checked by the merge",
+        );
     };
     if let Some(damaged) = &reads.damaged {
         let reason = format!(
