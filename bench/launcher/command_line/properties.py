@@ -142,8 +142,6 @@ def parse(text: str) -> dict[str, str]:
     # The empty line ends a continuation at the end of the text.
     for number, indented in enumerate([*text.split("\n"), ""], 1):
         line = indented.lstrip(BLANKS)
-        if "\0" in line:
-            raise ValueError(f"line {number} is not text; save the file as UTF-8")
         if not joined and line[:1] in ("", "#", "!"):
             continue
         if (len(line) - len(line.rstrip("\\"))) % 2:

@@ -15,8 +15,9 @@ use batchkv_protocol::control::{
     FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_THREAD_TIMES, FEATURE_UPDATES,
 };
 use batchkv_protocol::{Control, Login, PartitionMap, ReceiveBuffer, SendBuffer, ServerHello};
-use batchkv_retry::FutureSet;
 use batchkv_security::Credentials;
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -278,9 +279,10 @@ pub async fn greet_all(
     hosts: &[impl AsRef<str>],
     options: &ConnectOptions,
 ) -> Result<Vec<Greeting>, ConnectError> {
-    let mut greetings = FutureSet::new();
+    // `try_join_all` would return the errors of many hosts in their order, and so wait for a silent one.
+    let mut greetings = FuturesUnordered::new();
     for (index, host) in hosts.iter().enumerate() {
-        greetings.add(async move { Ok((index, greet(host.as_ref(), options).await?)) });
+        greetings.push(async move { Ok((index, greet(host.as_ref(), options).await?)) });
     }
     let mut greeted = Vec::with_capacity(hosts.len());
     while let Some(greeting) = greetings.next().await {
@@ -298,7 +300,11 @@ pub async fn greet_each(
 ) -> Vec<Result<Greeting, ConnectError>> {
     let last_attempt = Instant::now() + options.connect_time - START_PAUSE;
     loop {
-        let greeted = greet_each_once(hosts, options).await;
+        let greetings: Vec<_> = hosts
+            .iter()
+            .map(|host| greet(host.as_ref(), options))
+            .collect();
+        let greeted = join_all(greetings).await;
         let mut errors = greeted.iter().filter_map(|it| it.as_ref().err());
         let is_starting =
             errors.clone().count() == hosts.len() && errors.any(ConnectError::is_starting);
@@ -307,22 +313,6 @@ pub async fn greet_each(
         }
         sleep(START_PAUSE).await;
     }
-}
-
-async fn greet_each_once(
-    hosts: &[impl AsRef<str>],
-    options: &ConnectOptions,
-) -> Vec<Result<Greeting, ConnectError>> {
-    let mut greetings = FutureSet::new();
-    for (index, host) in hosts.iter().enumerate() {
-        greetings.add(async move { (index, greet(host.as_ref(), options).await) });
-    }
-    let mut greeted = Vec::with_capacity(hosts.len());
-    while let Some(greeting) = greetings.next().await {
-        greeted.push(greeting);
-    }
-    greeted.sort_by_key(|(index, _)| *index);
-    greeted.into_iter().map(|(_, greeting)| greeting).collect()
 }
 
 /// [Greets](greet) the server at `address` and turns the greeting into a connection, see

@@ -7,7 +7,7 @@ use crate::backoff::Backoff;
 use crate::net::connection_pool::ConnectionPool;
 use crate::routing::router::{BatchRequest, RoutedBatch};
 use batchkv_protocol::Refusal;
-use batchkv_retry::FutureSet;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,9 +57,9 @@ impl AtMostOnce {
 
     /// Sends a routed batch, to all owners side by side, and adds what they answer.
     async fn send(&self, routed: &Arc<RoutedBatch>, deadline: Instant, answers: &mut Answers) {
-        let mut sending = FutureSet::new();
+        let mut sending = FuturesUnordered::new();
         for server in routed.owners() {
-            sending.add(self.send_to(server, routed, deadline));
+            sending.push(self.send_to(server, routed, deadline));
         }
         while let Some(answered) = sending.next().await {
             for (range, reply) in answered {

@@ -42,31 +42,10 @@ pub fn without_passwords(text: String) -> String {
     crate::passwords::masked_text(text, &typed)
 }
 
-/// The present date and time, for a log.
+/// The present date and time for a log, such as `2026-01-31T23:59:59Z`.
 #[must_use]
 pub fn utc_now() -> String {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    utc(now.map_or(0, |now| now.as_secs()))
-}
-
-/// Seconds since 1970 as date and time, `2026-01-31T23:59:59Z`.
-fn utc(seconds: u64) -> String {
-    let (days, second) = (seconds / 86_400, seconds % 86_400);
-    // Years begin in March, so that a leap day is the last day of its year; eras are 400 years.
-    let (era, day_of_era) = ((days + 719_468) / 146_097, (days + 719_468) % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * from_march + 2) / 5 + 1;
-    let month = if from_march < 10 {
-        from_march + 3
-    } else {
-        from_march - 9
-    };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+    humantime::format_rfc3339_seconds(SystemTime::now().max(UNIX_EPOCH)).to_string()
 }
 
 /// Prints the result of a failed parse: the error, or the help text that the user asked for. Returns the program's exit code, 2
@@ -105,7 +84,7 @@ fn one_line(error: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{one_line, utc};
+    use super::one_line;
 
     #[test]
     fn an_error_in_a_log_has_one_line_with_its_tip() {
@@ -119,19 +98,5 @@ mod tests {
             "{line}"
         );
         assert!(line.ends_with("exists: '--listen'"), "{line}");
-    }
-
-    #[test]
-    fn times_are_those_of_the_calendar() {
-        for (seconds, expected) in [
-            (0, "1970-01-01T00:00:00Z"),
-            (951_782_399, "2000-02-28T23:59:59Z"),
-            (951_782_400, "2000-02-29T00:00:00Z"),
-            (1_709_251_200, "2024-03-01T00:00:00Z"),
-            (4_107_542_399, "2100-02-28T23:59:59Z"),
-            (4_107_542_400, "2100-03-01T00:00:00Z"),
-        ] {
-            assert_eq!(utc(seconds), expected);
-        }
     }
 }

@@ -4,12 +4,10 @@
 
 #![forbid(unsafe_code)]
 
-mod future_set;
 mod race;
 
 use std::time::Duration;
 
-pub use future_set::FutureSet;
 pub use race::first_to_succeed;
 
 /// Returns the delay after `retries` earlier delays: `first`, then twice as long each time, up to `limit`.

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::sleep;
-
-use crate::future_set::FutureSet;
 
 /// The delay before the next attempt starts concurrently (RFC 8305, section 5).
 const STAGGER_TIME: Duration = Duration::from_millis(250);
@@ -22,11 +21,11 @@ where
     F: Future<Output = Result<T, E>>,
 {
     let mut untried = candidates.into_iter().peekable();
-    let mut attempts = FutureSet::new();
+    let mut attempts = FuturesUnordered::new();
     let mut failures = Vec::new();
     loop {
         if let Some(candidate) = untried.next() {
-            attempts.add(attempt(candidate));
+            attempts.push(attempt(candidate));
         }
         tokio::select! {
             biased;

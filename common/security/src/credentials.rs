@@ -12,7 +12,7 @@ use crate::access::AccessControl;
 use crate::file_error::{FileError, SECRET, read};
 use crate::limits::TOKEN_BYTES_MAX;
 use crate::stream::SecureStream;
-use crate::text_file::{decode, decode_lossy};
+use crate::text_file::{BYTE_ORDER_MARK, decode};
 use crate::tls::{ClientSide, TlsSession, is_no_tls};
 
 /// The variable that names the file with a user's token, and the one that has the token itself.
@@ -215,9 +215,10 @@ fn token(file: Option<&Path>) -> Result<Option<Arc<str>>, FileError> {
     let named = env::var_os(TOKEN_FILE_VARIABLE).map(PathBuf::from);
     let Some(path) = file.map(Path::to_owned).or(named) else {
         let variable = env::var(TOKEN_VARIABLE).ok();
-        return Ok(variable.map(|token| decode_lossy(token.as_bytes()).trim().into()));
+        return Ok(variable.map(|token| token.trim_start_matches(BYTE_ORDER_MARK).trim().into()));
     };
-    let text = decode(&read(&path, SECRET)?).unwrap_or_default();
+    let text = decode(&read(&path, SECRET)?)
+        .map_err(|fault| FileError::new(&path, format!("this is no token: {fault}")))?;
     let token = text.trim();
     if token.is_empty() || token.len() > TOKEN_BYTES_MAX || token.contains(char::is_whitespace) {
         let reason = format!(

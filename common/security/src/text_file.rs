@@ -1,14 +1,19 @@
-//! Reads the text that people save: PEM, users, tokens, configuration and hosts. Editors and shells add byte order marks, end
-//! lines in their own way, or write UTF-16.
+//! Reads the text that people save: PEM, users, tokens, configuration and hosts.
+//!
+//! A file is UTF-8, or UTF-16 with its byte order mark. Its lines may end as on any system.
 
 use std::path::Path;
 use std::{fs, io};
 
-/// Inside a text, too: `cat` keeps the mark of each file.
-const BYTE_ORDER_MARK: char = '\u{FEFF}';
-/// `copy` on Windows appends it.
-const END_OF_FILE: char = '\u{1A}';
-const LINE_ENDS: [char; 4] = ['\r', '\u{85}', '\u{2028}', '\u{2029}'];
+/// It may also stand inside a text, because `cat` keeps the mark of each file.
+pub(crate) const BYTE_ORDER_MARK: char = '\u{FEFF}';
+
+/// A file has a line in another encoding.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("line {line} is neither UTF-8 nor UTF-16 with a byte order mark: save the file as UTF-8")]
+pub struct NotText {
+    line: usize,
+}
 
 /// The file's text, with lines that end with `\n`.
 ///
@@ -19,83 +24,92 @@ pub fn read(path: &Path) -> io::Result<String> {
     text.map_err(|fault| io::Error::new(io::ErrorKind::InvalidData, fault))
 }
 
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
-    let text = decode_lossy(bytes);
-    let is_damaged = str::from_utf8(bytes).is_err();
-    let is_wrong = |it: char| it == '\0' || (is_damaged && it == char::REPLACEMENT_CHARACTER);
-    match text.lines().position(|line| line.contains(is_wrong)) {
-        Some(index) => Err(format!(
-            "line {} is not UTF-8 or UTF-16 text: save the file as UTF-8",
-            index + 1
-        )),
-        None => Ok(text),
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let text = decode_lossy(bytes)?;
+    // Valid UTF-8 may contain the replacement character on purpose.
+    if str::from_utf8(bytes).is_ok() {
+        return Ok(text);
     }
+    refuse(char::REPLACEMENT_CHARACTER, text)
 }
 
-/// As [`read`], for formats that ignore all but ASCII: bytes of other encodings become U+FFFD.
-#[must_use]
-pub fn decode_lossy(bytes: &[u8]) -> String {
-    // Without a mark, UTF-16 shows in the zero byte of its first character.
+/// As [`read`], for formats that ignore all but ASCII: bytes of other encodings, such as Latin-1, become U+FFFD.
+///
+/// # Errors
+/// When the text has a zero, as UTF-16 without a mark has beside each ASCII character.
+pub fn decode_lossy(bytes: &[u8]) -> Result<String, NotText> {
     let text = match bytes {
-        [0xFF, 0xFE, ..] | [1..=0x7F, 0, ..] => utf_16(bytes, u16::from_le_bytes),
-        [0xFE, 0xFF, ..] | [0, 1..=0x7F, ..] => utf_16(bytes, u16::from_be_bytes),
+        [0xFF, 0xFE, ..] => String::from_utf16le_lossy(bytes),
+        [0xFE, 0xFF, ..] => String::from_utf16be_lossy(bytes),
         _ => String::from_utf8_lossy(bytes).into_owned(),
     };
-    let text = text.replace([BYTE_ORDER_MARK, END_OF_FILE], "");
-    text.replace("\r\n", "\n").replace(LINE_ENDS, "\n")
+    let text = text.replace(BYTE_ORDER_MARK, "");
+    refuse('\0', text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// As [`decode_lossy`], with the lines that a parser of PEM expects: not indented, and with one boundary each.
-#[must_use]
-pub fn decode_pem(bytes: &[u8]) -> String {
-    let text = decode_lossy(bytes).replace("----------BEGIN", "-----\n-----BEGIN");
-    text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
+///
+/// # Errors
+/// When the file is not text. The message also fits a binary certificate or key.
+pub fn decode_pem(bytes: &[u8]) -> Result<String, String> {
+    let text = decode_lossy(bytes).map_err(|fault| format!("this is no PEM: {fault}, in PEM"))?;
+    let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
+    Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
-fn utf_16(bytes: &[u8], word: fn([u8; 2]) -> u16) -> String {
-    let (pairs, rest) = bytes.as_chunks();
-    let words: Vec<u16> = pairs.iter().copied().map(word).collect();
-    // An odd byte makes the text invalid, also if the bytes happen to be valid UTF-8.
-    String::from_utf16_lossy(&words) + if rest.is_empty() { "" } else { "\0" }
+/// Returns `text` unless it contains the `wrong` character.
+fn refuse(wrong: char, text: String) -> Result<String, NotText> {
+    match text.lines().position(|line| line.contains(wrong)) {
+        Some(index) => Err(NotText { line: index + 1 }),
+        None => Ok(text),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn utf_16(text: &str) -> [Vec<u8>; 2] {
+        [u16::to_le_bytes, u16::to_be_bytes]
+            .map(|order| text.encode_utf16().flat_map(order).collect())
+    }
+
     #[test]
     fn a_text_is_the_same_however_it_was_saved() {
         let text = "a = \"ä\"\nb = 2\n";
-        for end in ["\n", "\r\n", "\r", "\u{85}", "\u{2028}", "\n\u{FEFF}"] {
-            for mark in ["", "\u{FEFF}"] {
-                let typed = format!("{mark}{}", text.replace('\n', end));
-                let words = |order: fn(u16) -> [u8; 2]| typed.encode_utf16().flat_map(order);
-                for saved in [
-                    typed.as_bytes().to_vec(),
-                    words(u16::to_le_bytes).collect(),
-                    words(u16::to_be_bytes).collect(),
-                ] {
-                    assert_eq!(decode(&saved).as_deref(), Ok(text), "{saved:?}");
-                }
+        for end in ["\n", "\r\n", "\r", "\n\u{FEFF}"] {
+            let typed = text.replace('\n', end);
+            let marked = format!("\u{FEFF}{typed}");
+            let [little_endian, big_endian] = utf_16(&marked);
+            for saved in [typed.into(), marked.into(), little_endian, big_endian] {
+                assert_eq!(decode(&saved).as_deref(), Ok(text), "{saved:?}");
             }
         }
     }
 
     #[test]
-    fn what_is_no_text_is_named_with_its_line() {
+    fn utf_16_without_a_mark_is_refused_by_every_reader() {
+        for saved in utf_16("a = 1\n") {
+            assert_eq!(decode(&saved), Err(NotText { line: 1 }));
+            assert_eq!(decode_lossy(&saved), Err(NotText { line: 1 }));
+            assert!(decode_pem(&saved).unwrap_err().contains("byte order mark"));
+        }
+    }
+
+    #[test]
+    fn the_error_names_the_first_line_in_another_encoding() {
         for (saved, line) in [
             (&b"a = 1\rb = \"\xE4\"\r"[..], 2),
             (b"\xFF\xFEa", 1),
             (b"\xFF\xFE\0\0a\0\0\0", 1),
         ] {
-            let error = decode(saved).unwrap_err();
-            assert!(error.starts_with(&format!("line {line} is not")), "{error}");
+            assert_eq!(decode(saved), Err(NotText { line }));
         }
     }
 
     #[test]
     fn pem_may_be_indented_joined_and_commented_in_any_encoding() {
-        let text = decode_pem(b"f\xFCr\n  AA \n-----END A----------BEGIN B-----");
+        let text = decode_pem(b"f\xFCr\n  AA \n-----END A----------BEGIN B-----").unwrap();
         assert_eq!(text, "f\u{FFFD}r\nAA\n-----END A-----\n-----BEGIN B-----\n");
     }
 }

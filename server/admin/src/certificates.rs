@@ -244,6 +244,7 @@ fn read_key(path: &Path) -> anyhow::Result<KeyPair> {
 /// The contents of a PEM file's blocks.
 fn blocks(path: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
     let text = decode_pem(&fs::read(path).with_context(|| path.display().to_string())?);
+    let text = text.map_err(|reason| anyhow::anyhow!("{}: {reason}", path.display()))?;
     let blocks = text.split("-----BEGIN ").skip(1).filter_map(|block| {
         let lines = block
             .lines()

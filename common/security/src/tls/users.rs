@@ -45,6 +45,7 @@ impl Users {
     /// When the file cannot be read, others may change it, or a line is malformed. The error names the line.
     pub fn load(path: &Path) -> Result<Self, FileError> {
         let text = decode_lossy(&read(path, TRUSTED)?);
+        let text = text.map_err(|fault| FileError::new(path, fault.to_string()))?;
         Self::parse(&text).map_err(|reason| FileError::new(path, reason))
     }
 

@@ -64,8 +64,9 @@ pub(crate) fn translate(
     let mut properties = BTreeMap::new();
     let mut has_empty_file = false;
     for path in &args.properties {
-        let text = fs::read(path).map_err(|error| error.to_string());
-        let pairs = text.and_then(|bytes| property_syntax::parse(&decode_lossy(&bytes)));
+        let bytes = fs::read(path).map_err(|error| error.to_string());
+        let text = bytes.and_then(|bytes| decode_lossy(&bytes).map_err(|fault| fault.to_string()));
+        let pairs = text.and_then(|text| property_syntax::parse(&text));
         let pairs = pairs.map_err(|fault| format!("-P {}: {fault}", path.display()))?;
         has_empty_file |= pairs.is_empty();
         properties.extend(pairs);

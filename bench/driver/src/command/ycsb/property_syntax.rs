@@ -15,14 +15,11 @@ const BLANKS: [char; 3] = [' ', '\t', '\u{C}'];
 /// The keys and values of a text whose lines end with `\n`, in their order.
 ///
 /// # Errors
-/// The number of a line that is not text, or has a malformed escape.
+/// The number of a line that has a malformed escape.
 pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let (mut pairs, mut joined) = (Vec::new(), String::new());
     // The empty line ends a continuation at the end of the text.
     for (number, line) in (1..).zip(text.lines().chain([""])) {
-        if line.contains('\0') {
-            return Err(format!("line {number} is not text; save the file as UTF-8"));
-        }
         let line = line.trim_start_matches(BLANKS);
         if joined.is_empty() && (line.is_empty() || line.starts_with(['#', '!'])) {
             continue;
