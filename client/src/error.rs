@@ -341,7 +341,7 @@ pub enum HelloError {
     Features(u64),
     /// The server lacks features that the client requires.
     #[error(
-        "it lacks the features {0:#x} that were asked for: 2 is repeated answers sent once, 4 the server's time"
+        "it lacks the features {0:#x}, so upgrade it: 0x2 is repeated answers sent once, 0x4 the server's time, 0x200 updates"
     )]
     MissingFeatures(u64),
     /// The server accepts less than this client may send.

@@ -3,9 +3,7 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use batchkv_protocol::control::{
-    FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_STATUS, MAGIC, VERSION,
-};
+use batchkv_protocol::control::{FEATURE_STATUS, FEATURE_UPDATES, MAGIC, VERSION};
 use batchkv_protocol::limits::ERROR_TEXT_BYTES_MAX;
 use batchkv_protocol::{Control, ErrorFrame, Hello, PartitionMap, Role, ServerHello, ServerLimits};
 
@@ -53,7 +51,8 @@ impl DriverLink {
         let hello = ServerHello {
             magic: MAGIC,
             version: VERSION,
-            features: offered & (FEATURE_STATUS | FEATURE_FULL_STATUS | FEATURE_DETAILED_STATUS),
+            // The driver's flags decide whether a store can take updates, so the hello need not.
+            features: offered & (FEATURE_STATUS | FEATURE_UPDATES),
             server_index,
             threads,
             limits: ServerLimits::BUILT_IN,

@@ -289,11 +289,14 @@ async fn status<P: StoreProtocol>(
 /// The status as a server of batchkv tells it.
 fn detailed(status: StoreStatus, machine: Option<u64>) -> DetailedStatus {
     DetailedStatus {
-        full: FullStatus::from(Status {
-            unix_nanos: status.unix_nanos,
-            machine: machine.unwrap_or(0),
-            threads_cpu_micros: status.threads_cpu_micros,
-        }),
+        full: FullStatus {
+            status: Status {
+                unix_nanos: status.unix_nanos,
+                machine: machine.unwrap_or(0),
+                threads_cpu_micros: status.threads_cpu_micros,
+            },
+            ..FullStatus::default()
+        },
         counters: status.counters,
         settings: status.settings,
         cluster: None,

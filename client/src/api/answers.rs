@@ -321,16 +321,6 @@ impl RequestOutcomes {
         self.lost.as_ref()
     }
 
-    /// The outcomes of a request with this many operations, all refused for the same reason.
-    pub(crate) fn refused(operations: usize, reason: Refusal) -> Self {
-        Self {
-            operations,
-            kept: vec![OwnedOutcome::Refused(0); operations],
-            refusals: vec![reason],
-            ..Self::default()
-        }
-    }
-
     /// Adds refused operations between the request's own. `are_refused` has an item for each operation of both kinds.
     pub(crate) fn insert_refused(
         &mut self,

@@ -38,7 +38,6 @@ struct BatchContents {
     has_writes: bool,
     has_scans: bool,
     has_versions: bool,
-    has_updates: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -356,10 +355,9 @@ impl Batch {
         self.bytes.extend_from_slice(key);
         self.bytes.extend_from_slice(value);
         match kind {
-            OperationKind::Get => {}
+            OperationKind::Get | OperationKind::Update | OperationKind::List => {}
             OperationKind::Put | OperationKind::Delete => self.contents.has_writes = true,
             OperationKind::Scan => self.contents.has_scans = true,
-            OperationKind::Update | OperationKind::List => self.contents.has_updates = true,
         }
         Ok(self)
     }
@@ -457,11 +455,6 @@ impl Batch {
     #[doc(hidden)]
     pub fn has_writes(&self) -> bool {
         self.contents.has_writes
-    }
-
-    /// Whether any operation is an update or a listing.
-    pub(crate) fn has_updates(&self) -> bool {
-        self.contents.has_updates
     }
 
     /// Whether any operation is a scan.

@@ -16,7 +16,6 @@ use crate::routing::routing_table::RoutingTable;
 use crate::wire::pipelined_request::PipelinedRequest;
 use batchkv_protocol::Refusal;
 use std::iter;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -167,25 +166,6 @@ impl Client {
     #[doc(hidden)]
     pub async fn forward(&self, batch: Batch) -> Answers {
         self.shared.execute(batch, Caller::Remote).await
-    }
-
-    /// Executes several batches, each as [`execute`](Self::execute) does. In a cluster they leave at once, and share groups and
-    /// rounds of consensus. Each future waits only for the partitions of its own batch.
-    pub fn execute_together(
-        &self,
-        batches: Vec<Batch>,
-    ) -> Vec<Pin<Box<dyn Future<Output = Answers> + Send>>> {
-        let is_usual = |batch: &Batch| !batch.is_empty() && !batch.has_scans();
-        match &self.shared.path {
-            SendPath::ExactlyOnce(path) if batches.iter().all(is_usual) => path
-                .execute_together(batches)
-                .map(|it| Box::pin(it) as _)
-                .collect(),
-            _ => iter::repeat(self.clone())
-                .zip(batches)
-                .map(|(client, batch)| Box::pin(async move { client.execute(batch).await }) as _)
-                .collect(),
-        }
     }
 
     /// Number of groups that the client has resent so far. It resends only in a cluster.

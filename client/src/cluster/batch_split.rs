@@ -24,8 +24,8 @@ pub(super) struct GroupKind {
     only_writes: bool,
     /// Whether all operations ask for versions; if not, none does.
     pub(super) versions: bool,
-    /// Old servers refuse these, so plain parts keep apart from them.
-    pub(super) has_updates: bool,
+    /// A cluster refuses these until it has enabled updates, so plain parts keep apart from them.
+    has_updates: bool,
     pub(super) has_listings: bool,
 }
 

@@ -82,34 +82,6 @@ impl ExactlyOnce {
         &self.waves
     }
 
-    /// See [`Client::execute_together`](crate::Client::execute_together). No batch is empty.
-    pub(crate) fn execute_together(
-        &self,
-        batches: Vec<Batch>,
-    ) -> impl Iterator<Item = impl Future<Output = Answers> + use<>> {
-        let partitioning = self.sender().routes().live().partitioning();
-        let executions: Vec<_> = batches
-            .into_iter()
-            .map(|batch| Execution::new(batch, partitioning))
-            .collect();
-        self.sender.send(
-            executions
-                .iter()
-                .flat_map(|(execution, _)| execution.first_parts())
-                .collect(),
-        );
-        executions.into_iter().map(|(execution, finished)| {
-            let (sender, deadline) = (
-                Arc::clone(&self.sender.groups),
-                self.sender.options.deadline,
-            );
-            async move {
-                wait_while_parts_end(&execution, finished, deadline + PATIENCE_TIME).await;
-                execution.answers(|partition| sender.no_answer(partition, deadline))
-            }
-        })
-    }
-
     /// So many callers have the answers to their single gets.
     pub(crate) fn count_gets(&self, gets: usize) {
         self.waves.count_gets(gets);

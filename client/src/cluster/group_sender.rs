@@ -164,8 +164,6 @@ enum Missing {
     Number(NoNumber),
     /// A connection to the partition's leader.
     Connection(Ownership),
-    /// A server that knows updates.
-    Updates,
 }
 
 /// Work of a [`GroupSender`] that waits for something: spawn [`run`](Self::run) on a tokio runtime with time enabled.
@@ -297,9 +295,6 @@ impl<G: PartitionGroup> GroupSender<G> {
         let Some(connection) = any.or_else(leaders) else {
             return Err((group, Missing::Connection(leader)));
         };
-        if !connection.has_updates() && group.group.has_updates() {
-            return Err((group, Missing::Updates));
-        }
         let options = GroupOptions {
             sequence,
             any: reads_any.then_some(0),
@@ -457,7 +452,6 @@ impl<G: PartitionGroup> GroupSender<G> {
     ) -> Result<(), Refusal> {
         let (partition, deadline) = (group.needs.partition, group.deadline);
         let is_there = match missing {
-            Missing::Updates => return Err(Refusal::NoUpdates),
             Missing::Number(NoNumber::Full) => {
                 let session = self.session(partition);
                 session.wait_for_number(&mut group.numbered).await;

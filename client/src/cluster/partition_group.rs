@@ -31,11 +31,6 @@ pub trait PartitionGroup: PipelinedRequest + Sized {
     /// refused to open their session. They certainly did not take effect.
     fn refused(&mut self, first: usize, refusal: Answer<'static>);
 
-    /// Whether the group has updates or listings. The sender refuses it in place of a server that does not know them.
-    fn has_updates(&self) -> bool {
-        false
-    }
-
     /// Whether anybody waits for the answers. If nobody does, a group that has not been sent is not sent.
     fn is_wanted(&self) -> bool {
         true

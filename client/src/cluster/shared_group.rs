@@ -207,10 +207,6 @@ impl PartitionGroup for SharedGroup {
         }
     }
 
-    fn has_updates(&self) -> bool {
-        self.kind.has_updates || self.kind.has_listings
-    }
-
     fn is_wanted(&self) -> bool {
         self.members.iter().any(|member| member.due.is_wanted())
     }

@@ -11,8 +11,8 @@ use crate::routing::routing_table::RoutingTable;
 use crate::wire::handshake::{self, HandshakeOffer};
 use crate::wire::pipelined_request::PipelinedRequest;
 use batchkv_protocol::control::{
-    FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_MAP, FEATURE_REFERENCES,
-    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_THREAD_TIMES, FEATURE_UPDATES,
+    FEATURE_CLUSTER, FEATURE_MAP, FEATURE_REFERENCES, FEATURE_SCANS, FEATURE_SERVER_TIME,
+    FEATURE_STATUS, FEATURE_THREAD_TIMES, FEATURE_UPDATES,
 };
 use batchkv_protocol::{Control, Login, PartitionMap, ReceiveBuffer, SendBuffer, ServerHello};
 use batchkv_security::Credentials;
@@ -52,6 +52,8 @@ pub struct ConnectOptions {
     pub server_time: bool,
     /// Lets the client ask for the server's status, if the server supports that; see [`Connection::status`].
     pub status: bool,
+    /// Lets statuses have the CPU times of the server's threads, which doubles the server's work for each status.
+    pub thread_times: bool,
     /// Lets the server push maps, if it has that feature; see [`Greeting::into_learning`].
     pub maps: bool,
     /// Lets groups use the options of a cluster, if the server is a member of one; see
@@ -62,18 +64,17 @@ pub struct ConnectOptions {
 }
 
 impl ConnectOptions {
-    /// The offer also has the optional `more_features`.
-    fn offer(&self, more_features: u64) -> HandshakeOffer {
+    fn offer(&self) -> HandshakeOffer {
         let dedup_answers = u64::from(self.dedup_answers) * FEATURE_REFERENCES;
         let server_time = u64::from(self.server_time) * FEATURE_SERVER_TIME;
-        let statuses = FEATURE_STATUS | FEATURE_FULL_STATUS | FEATURE_DETAILED_STATUS;
-        let status = u64::from(self.status) * statuses;
+        let status = u64::from(self.status) * FEATURE_STATUS;
+        let thread_times = u64::from(self.thread_times) * FEATURE_THREAD_TIMES;
         let maps = u64::from(self.maps) * FEATURE_MAP;
         let cluster = u64::from(self.cluster) * FEATURE_CLUSTER;
         HandshakeOffer {
             client_id: self.client_id.unwrap_or_else(random_id),
-            required: dedup_answers | server_time,
-            optional: status | maps | cluster | FEATURE_SCANS | FEATURE_UPDATES | more_features,
+            required: FEATURE_UPDATES | dedup_answers | server_time,
+            optional: status | thread_times | maps | cluster | FEATURE_SCANS,
         }
     }
 }
@@ -88,6 +89,7 @@ impl Default for ConnectOptions {
             dedup_answers: false,
             server_time: false,
             status: false,
+            thread_times: false,
             maps: false,
             cluster: false,
             credentials: Credentials::default(),
@@ -206,31 +208,10 @@ pub async fn greet(address: &str, options: &ConnectOptions) -> Result<Greeting, 
     greet_that(address, options, |_| Ok(())).await
 }
 
-/// As [`greet`], and offers [`FEATURE_THREAD_TIMES`], which doubles the server's work for each status.
-///
-/// # Errors
-/// As [`greet`].
-#[doc(hidden)]
-pub async fn greet_with_thread_times(
-    address: &str,
-    options: &ConnectOptions,
-) -> Result<Greeting, ConnectError> {
-    greet_offering(address, options, FEATURE_THREAD_TIMES, |_| Ok(())).await
-}
-
 /// [`greet`], until a server passes `is_meant`: one name may lead to several servers.
 pub(crate) async fn greet_that(
     address: &str,
     options: &ConnectOptions,
-    is_meant: impl Fn(&Greeting) -> Result<(), ConnectError>,
-) -> Result<Greeting, ConnectError> {
-    greet_offering(address, options, 0, is_meant).await
-}
-
-async fn greet_offering(
-    address: &str,
-    options: &ConnectOptions,
-    more_features: u64,
     is_meant: impl Fn(&Greeting) -> Result<(), ConnectError>,
 ) -> Result<Greeting, ConnectError> {
     within(address, options, |stage| async move {
@@ -239,7 +220,7 @@ async fn greet_offering(
             Some(limit) => ConnectError::limit(address, limit),
             None => ConnectError::unreachable(address, error),
         })?;
-        reach(&addresses, address, options, more_features, stage, is_meant).await
+        reach(&addresses, address, options, stage, is_meant).await
     })
     .await
 }
@@ -255,7 +236,7 @@ pub async fn greet_over_pipe(
     name: &str,
     options: &ConnectOptions,
 ) -> Result<Greeting, ConnectError> {
-    let greeting = say_hello(Transport::pipe(pipe), name, options, 0);
+    let greeting = say_hello(Transport::pipe(pipe), name, options);
     let greeting = timeout(options.connect_time, greeting).await;
     greeting.unwrap_or_else(|_| Err(timed_out(name, "hello", options)))
 }
@@ -356,7 +337,7 @@ pub async fn over<X: PipelinedRequest>(
     let greeting = async {
         let stream = options.credentials.secure(address, stream).await;
         let stream = stream.map_err(|error| ConnectError::unreachable(address, error))?;
-        say_hello(Transport::Socket(stream), address, options, 0).await
+        say_hello(Transport::Socket(stream), address, options).await
     };
     let greeting = timeout_at(deadline, greeting).await;
     let greeting = greeting.unwrap_or_else(|_| Err(timed_out(address, "hello", options)));
@@ -396,7 +377,6 @@ async fn reach(
     addresses: &[SocketAddr],
     name: &str,
     options: &ConnectOptions,
-    more_features: u64,
     stage: ConnectStage,
     is_meant: impl Fn(&Greeting) -> Result<(), ConnectError>,
 ) -> Result<Greeting, ConnectError> {
@@ -409,7 +389,7 @@ async fn reach(
         };
         let stream = options.credentials.connect(name, dial).await;
         let stream = stream.map_err(|error| ConnectError::unreachable(name, error))?;
-        let greeting = say_hello(Transport::Socket(stream), name, options, more_features).await?;
+        let greeting = say_hello(Transport::Socket(stream), name, options).await?;
         is_meant(&greeting).map(|()| greeting)
     };
     let reached = batchkv_retry::first_to_succeed(addresses.iter().copied(), attempt).await;
@@ -430,10 +410,9 @@ async fn say_hello(
     mut stream: Transport,
     address: &str,
     options: &ConnectOptions,
-    more_features: u64,
 ) -> Result<Greeting, ConnectError> {
     let (mut receive, mut traffic) = (ReceiveBuffer::default(), Traffic::default());
-    let offer = options.offer(more_features);
+    let offer = options.offer();
     let mut send = SendBuffer::default();
     if let Some(token) = options.credentials.token() {
         let token = token.to_owned();

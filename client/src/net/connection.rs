@@ -3,7 +3,6 @@
 use crate::error::{ConnectionError, Loss};
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};
 use batchkv_protocol::control::FEATURE_STATUS;
-use batchkv_protocol::control::FEATURE_UPDATES;
 use batchkv_protocol::{
     Counters, DetailedStatus, FullStatus, PartitionMap, References, ServerHello,
 };
@@ -251,12 +250,6 @@ impl<X: PipelinedRequest> Connection<X> {
     #[must_use]
     pub fn hello(&self) -> &ServerHello {
         &self.shared.hello
-    }
-
-    /// Whether the server knows updates and listings. Others close the connection when they get one.
-    #[must_use]
-    pub fn has_updates(&self) -> bool {
-        self.hello().features & FEATURE_UPDATES != 0
     }
 
     /// The server's partition map.

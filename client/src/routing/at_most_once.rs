@@ -6,7 +6,6 @@ use crate::api::batch::Batch;
 use crate::backoff::Backoff;
 use crate::net::connection_pool::ConnectionPool;
 use crate::routing::router::{BatchRequest, RoutedBatch};
-use batchkv_protocol::Refusal;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use std::ops::Range;
 use std::sync::Arc;
@@ -85,9 +84,6 @@ impl AtMostOnce {
             };
             let (request, reply) = BatchRequest::new(Arc::clone(routed), range.clone());
             let reply = match connection {
-                Ok(connection) if routed.batch.has_updates() && !connection.has_updates() => {
-                    RequestOutcomes::refused(range.len(), Refusal::NoUpdates)
-                }
                 Ok(connection) => {
                     connection.submit(request);
                     reply.await.expect("a request is always told its end")

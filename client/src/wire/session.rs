@@ -235,10 +235,6 @@ impl<X: PipelinedRequest> Session<X> {
         match Control::decode(body)? {
             Control::Error(error) => Err(Loss::Reported(error.text)),
             Control::Counters(counters) => self.questions.counters_came(counters),
-            Control::Status(status) => {
-                let status = FullStatus::from(status);
-                self.questions.status_came(status.into())
-            }
             Control::FullStatus(status) => self.questions.status_came(status.into()),
             Control::DetailedStatus(status) => self.questions.status_came(status),
             Control::ServerHello(_)

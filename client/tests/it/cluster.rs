@@ -4,7 +4,6 @@ use batchkv_client::protocol::Refusal;
 use batchkv_client::protocol::group_options::ANY_VERSION;
 use batchkv_client::{Answers, Batch, Client, OperationError, Options, Outcome, Reads};
 use batchkv_fakes::cluster::{Act, FakeCluster, PARTITIONS};
-use batchkv_fakes::server as fake_server;
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -227,16 +226,6 @@ async fn a_busy_client_sends_batches_in_shared_groups() {
 }
 
 #[tokio::test]
-async fn batches_that_are_executed_together_share_groups() {
-    let (world, groups) = announcing_cluster();
-    let client = connect(&world).await;
-    for answers in client.execute_together(vec![deletes(), deletes()]) {
-        assert!(answers.await.lost().is_none());
-    }
-    assert_eq!(groups.len() as u32, PARTITIONS);
-}
-
-#[tokio::test]
 async fn a_batch_that_waits_in_vain_is_sent_also_if_it_is_dropped_or_its_client_closed() {
     for ending in ["time", "drop", "close"] {
         let (world, mut groups) = announcing_cluster();
@@ -383,19 +372,6 @@ async fn a_version_with_the_highest_bit_is_a_mismatch_and_restores_nothing() {
     batch.restore(b"k", b"v", 1).unwrap();
     let answers = client.execute(batch).await;
     assert_eq!(answers.get(0), Some(Outcome::StoredAs { version: 1 }));
-}
-
-#[tokio::test]
-async fn old_servers_outside_a_cluster_have_no_versions() {
-    let host = fake_server::start(0, 1);
-    let client = Client::connect(&[host], Options::default()).await.unwrap();
-    let mut batch = Batch::new();
-    batch.put(b"a", b"v").unwrap();
-    batch.get_with_version(b"a").unwrap();
-    let answers = client.execute(batch).await;
-    let refused = Outcome::Refused(Refusal::NoUpdates);
-    assert!(answers.iter().all(|outcome| outcome == refused));
-    assert_eq!(client.close().await.unwrap()[0].served.executed(), 0);
 }
 
 #[tokio::test]

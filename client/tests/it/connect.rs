@@ -64,10 +64,14 @@ async fn a_client_has_one_id_over_all_its_connections_and_two_clients_have_two()
 #[tokio::test]
 async fn a_server_that_a_client_cannot_work_with_is_refused_with_the_reason() {
     type Change = fn(&mut ServerHello);
-    let faults: [(Change, &str); 6] = [
+    let faults: [(Change, &str); 7] = [
         (|hello| hello.magic = *b"http", "not with \"bkv1\""),
         (|hello| hello.version += 1, "it speaks version 2"),
         (|hello| hello.features = 1 << 63, "which were not offered"),
+        (
+            |hello| hello.features = 0,
+            "lacks the features 0x200, so upgrade it",
+        ),
         (|hello| hello.limits.value_bytes = 9, "value bytes up to 9"),
         (|hello| hello.partitions.truncate(63), "power of two"),
         (|hello| hello.map_fingerprint += 1, "has the fingerprint"),

@@ -6,7 +6,9 @@ use batchkv_client::io_task::IoTask;
 use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
 use batchkv_client::pipelined_request::{LostRequest, NoRequest, PipelinedRequest};
 use batchkv_client::protocol::control::FEATURE_STATUS;
-use batchkv_client::protocol::{Answer, Control, PartitionMap, RequestWriter, ServerHello, Status};
+use batchkv_client::protocol::{
+    Answer, Control, FullStatus, PartitionMap, RequestWriter, ServerHello, Status,
+};
 use batchkv_fakes::server as fake_server;
 use socket2::{Domain, SockRef, Socket, Type};
 use std::net::{SocketAddr, TcpListener};
@@ -193,15 +195,19 @@ async fn status_is_answered_until_the_server_ends() {
     let address = fake_server::start_with(fake_server::listener(), |mut peer| {
         let hello = fake_server::hello(0, 1);
         peer.greet(ServerHello {
-            features: FEATURE_STATUS,
+            features: hello.features | FEATURE_STATUS,
             ..hello
         })?;
         for machine in 1..=2 {
             let asked = peer.frame()?.unwrap();
             assert_eq!(Control::decode(&asked).unwrap(), Control::StatusRequest);
-            peer.say(&Control::Status(Status {
+            let status = Status {
                 machine,
                 ..Status::default()
+            };
+            peer.say(&Control::FullStatus(FullStatus {
+                status,
+                ..FullStatus::default()
             }))?;
         }
         peer.frame().map(drop)

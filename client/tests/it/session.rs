@@ -7,8 +7,8 @@ use batchkv_client::error::{AnswerError, Loss};
 use batchkv_client::protocol::control::{FEATURE_REFERENCES, FEATURE_SERVER_TIME};
 use batchkv_client::protocol::limits::{FRAME_BYTES, REQUESTS_UNANSWERED_MAX};
 use batchkv_client::protocol::{
-    Answer, AnswerWriter, Control, Counters, ErrorFrame, Malformed, Operation, Position,
-    References, RequestFrame, SendBuffer, Status, ValueDedup,
+    Answer, AnswerWriter, Control, Counters, ErrorFrame, FullStatus, Malformed, Operation,
+    Position, References, RequestFrame, SendBuffer, Status, ValueDedup,
 };
 use batchkv_client::session::Session;
 use proptest::prelude::*;
@@ -287,11 +287,14 @@ fn counters_are_asked_for_behind_the_last_answer() {
 
 #[test]
 fn statuses_come_in_the_order_in_which_they_were_asked_for() {
-    let status = |machine| Status {
-        machine,
-        ..Status::default()
+    let status = |machine| FullStatus {
+        status: Status {
+            machine,
+            ..Status::default()
+        },
+        ..FullStatus::default()
     };
-    let told = |machine| control(&Control::Status(status(machine)));
+    let told = |machine| control(&Control::FullStatus(status(machine)));
     let (mut session, _log) = asked();
     session.ask_status();
     session.ask_status();

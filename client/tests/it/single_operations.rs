@@ -100,9 +100,6 @@ async fn invalid_operations_are_not_sent() {
             "a value of 1048577 bytes: allowed are 0 to 1048576",
         ]
     );
-    // The test server has no updates.
-    let error = client.put_if("k", "v", 0).await.unwrap_err();
-    assert!(matches!(error, OperationError::Refused(Refusal::NoUpdates)));
     assert_eq!(client.close().await.unwrap()[0].served.executed(), 0);
     let error = client.get("k").await.unwrap_err().to_string();
     assert!(error.contains("closed by this client"), "{error}");

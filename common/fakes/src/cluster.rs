@@ -4,7 +4,7 @@ use crate::server::{self, Peer};
 use batchkv_cluster::{
     GroupRefusal, Proposal, ProposalAnswer as Applied, Replica, Write, WriteOutcome,
 };
-use batchkv_protocol::control::{ErrorFrame, FEATURE_CLUSTER, FEATURE_MAP};
+use batchkv_protocol::control::{ErrorFrame, FEATURE_CLUSTER, FEATURE_MAP, FEATURE_UPDATES};
 use batchkv_protocol::frame::{self, Kind};
 use batchkv_protocol::group_options::{RESTORED, VERSION_BYTES};
 use batchkv_protocol::{
@@ -137,7 +137,7 @@ impl FakeCluster {
     fn hello(&self, server: u32) -> ServerHello {
         let map = self.map();
         ServerHello {
-            features: FEATURE_MAP | FEATURE_CLUSTER,
+            features: FEATURE_MAP | FEATURE_CLUSTER | FEATURE_UPDATES,
             map_fingerprint: map.fingerprint(),
             partitions: map.partitions().to_vec(),
             ..server::hello(server, 1)

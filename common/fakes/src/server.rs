@@ -1,7 +1,7 @@
 //! A small test server: a hash map with the protocol crate. It has one thread per connection with blocking reads and writes,
 //! so it stops reading while its answers wait.
 
-use batchkv_protocol::control::{MAGIC, VERSION};
+use batchkv_protocol::control::{FEATURE_UPDATES, MAGIC, VERSION};
 use batchkv_protocol::frame::{self, Kind};
 use batchkv_protocol::{
     Answer, AnswerWriter, ClientHello, Control, Counters, Operation, PartitionMap, Position,
@@ -76,7 +76,7 @@ pub fn hello(index: u32, servers: u32) -> ServerHello {
     ServerHello {
         magic: MAGIC,
         version: VERSION,
-        features: 0,
+        features: FEATURE_UPDATES,
         server_index: index,
         threads: 1,
         limits: ServerLimits::BUILT_IN,

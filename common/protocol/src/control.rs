@@ -8,8 +8,7 @@
 //! earlier requests, so the counts of both sides can be compared exactly.
 //!
 //! With [`FEATURE_STATUS`] a client may ask for the server's status at any time: its clock, its machine and the CPU time of
-//! its threads. With [`FEATURE_FULL_STATUS`] as well, the answer is a [`FullStatus`], and with [`FEATURE_DETAILED_STATUS`] it may
-//! be a [`DetailedStatus`].
+//! its threads. The answer is a [`FullStatus`] or a [`DetailedStatus`].
 //!
 //! With [`FEATURE_SERVER_TIME`] every answer frame reports how long the server took, see [`answer`](crate::answer).
 //!
@@ -40,8 +39,8 @@ use crate::record::{UpdateAnswer, UpdateStatus};
 use wincode::config::{Config, Configuration};
 use wincode::{SchemaRead, SchemaWrite};
 
-/// The server answers [`Control::StatusRequest`].
-pub const FEATURE_STATUS: u64 = 1;
+/// The server answers [`Control::StatusRequest`]. Peers always offer these three bits together.
+pub const FEATURE_STATUS: u64 = 1 | 32 | 256;
 /// The server may answer with references to earlier values, see [`answer`](crate::answer).
 pub const FEATURE_REFERENCES: u64 = 2;
 /// Answer frames report the server's time.
@@ -50,11 +49,6 @@ pub const FEATURE_SERVER_TIME: u64 = 4;
 pub const FEATURE_MAP: u64 = 8;
 /// The server is a member of a cluster: it accepts groups with [options](crate::group_options) and operators' requests.
 pub const FEATURE_CLUSTER: u64 = 16;
-/// The server answers [`Control::StatusRequest`] with [`Control::FullStatus`].
-pub const FEATURE_FULL_STATUS: u64 = 32;
-
-/// The server may answer [`Control::StatusRequest`] with [`Control::DetailedStatus`].
-pub const FEATURE_DETAILED_STATUS: u64 = 256;
 
 /// A [`DetailedStatus`] also has the setting [`THREAD_TIMES_SETTING`].
 pub const FEATURE_THREAD_TIMES: u64 = 1024;
@@ -67,7 +61,7 @@ pub const FEATURE_STORE_STATE: u64 = 2048;
 /// The server accepts groups that [scan](crate::group_options), and a scan covers all its records.
 pub const FEATURE_SCANS: u64 = 64;
 
-/// The server knows [updates](crate::record) and [listings](crate::listing). Others close the connection when they get one.
+/// The server knows [updates](crate::record) and [listings](crate::listing). Clients require it, and so does a cluster of a joining server.
 pub const FEATURE_UPDATES: u64 = 512;
 
 /// Number of operations by kind and outcome, over the whole life of a connection or a server.
@@ -156,16 +150,6 @@ pub struct FullStatus {
     pub max_memory_bytes: Option<u64>,
 }
 
-impl From<Status> for FullStatus {
-    /// The status of a server that does not report its memory.
-    fn from(status: Status) -> Self {
-        Self {
-            status,
-            ..Self::default()
-        }
-    }
-}
-
 /// A server's full status, and what the results of a benchmark name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct DetailedStatus {
@@ -248,12 +232,9 @@ pub enum Control {
     Counters(Counters),
     /// See [`ErrorFrame`].
     Error(ErrorFrame),
-    /// Asks for the server's [`Status`].
+    /// Asks for the server's status. Earlier programs answered with the tag 8, so no frame may have that tag.
     #[wincode(tag = 7)]
     StatusRequest,
-    /// See [`Status`].
-    #[wincode(tag = 8)]
-    Status(Status),
     /// See [`PeerHello`].
     #[wincode(tag = 10)]
     PeerHello(PeerHello),

@@ -29,7 +29,6 @@ pub const LENGTH_BYTES: usize = 4;
 pub(crate) const TAG_REQUEST: u8 = 5;
 pub(crate) const TAG_ANSWER: u8 = 6;
 const TAG_STATUS_REQUEST: u8 = 7;
-const TAG_STATUS: u8 = 8;
 pub(crate) const TAG_TIMED_ANSWER: u8 = 9;
 const TAG_PEER_HELLO: u8 = 10;
 const TAG_MAP: u8 = 12;
@@ -104,7 +103,7 @@ pub fn kind(body: &[u8]) -> Result<Kind, Malformed> {
         None => Err(Malformed::Truncated("tag")),
         Some(
             0..TAG_REQUEST
-            | TAG_STATUS_REQUEST..=TAG_STATUS
+            | &TAG_STATUS_REQUEST
             | TAG_PEER_HELLO..=TAG_MAP
             | TAG_OPERATOR_REQUEST..=TAG_DETAILED_STATUS
             | TAG_JOIN_REQUEST..=TAG_JOIN_ANSWER,

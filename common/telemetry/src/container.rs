@@ -54,13 +54,6 @@ impl Container {
         self.memory_limit().map(|(bytes, _)| bytes)
     }
 
-    /// The same without the limits at which the system only throttles the program.
-    #[must_use]
-    pub fn hard_memory_limit_bytes(&self) -> Option<u64> {
-        let limit = self.lowest_memory_limit(&["memory.limit_in_bytes", "memory.max"]);
-        limit.map(|(bytes, _)| bytes)
-    }
-
     /// The memory in use within that limit, in bytes, without file pages that the kernel can drop.
     #[must_use]
     pub fn memory_used_bytes(&self) -> Option<u64> {
@@ -75,11 +68,8 @@ impl Container {
 
     /// The limit, and the group that sets it.
     fn memory_limit(&self) -> Option<(u64, &PathBuf)> {
-        self.lowest_memory_limit(&["memory.limit_in_bytes", "memory.max", "memory.high"])
-    }
-
-    /// `files` may name files of both cgroup versions. Those that a group lacks are skipped.
-    fn lowest_memory_limit(&self, files: &[&str]) -> Option<(u64, &PathBuf)> {
+        // These are the files of both cgroup versions. Those that a group lacks are skipped.
+        let files = ["memory.limit_in_bytes", "memory.max", "memory.high"];
         let limits = self.memory.dirs.iter().filter_map(|dir| {
             let bytes = files.iter().filter_map(|it| number(&dir.join(it))).min()?;
             (bytes < MEMORY_BYTES_UNLIMITED).then_some((bytes, dir))
@@ -232,7 +222,6 @@ mod tests {
         );
         let container = Container::under(&system.0);
         assert_eq!(container.memory_limit_bytes(), Some(800_000));
-        assert_eq!(container.hard_memory_limit_bytes(), Some(1_000_000));
     }
 
     #[test]

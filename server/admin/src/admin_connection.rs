@@ -7,8 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use batchkv_cli::credentials::credentials;
 use batchkv_protocol::control::{
-    FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_STATUS,
-    FEATURE_STORE_STATE, FEATURE_UPDATES,
+    FEATURE_CLUSTER, FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_UPDATES,
 };
 use batchkv_protocol::{
     Control, DetailedStatus, Hello, Login, OperatorAnswer, OperatorRequest, ReceiveBuffer, Role,
@@ -20,12 +19,7 @@ use batchkv_security::BlockingStream;
 const CONNECT_TIME: Duration = Duration::from_secs(4);
 /// The time limit for each answer: the transfer of a leadership takes a few elections at worst.
 const ANSWER_TIME: Duration = Duration::from_secs(15);
-const FEATURES: u64 = FEATURE_CLUSTER
-    | FEATURE_UPDATES
-    | FEATURE_STATUS
-    | FEATURE_FULL_STATUS
-    | FEATURE_STORE_STATE
-    | FEATURE_DETAILED_STATUS;
+const FEATURES: u64 = FEATURE_CLUSTER | FEATURE_UPDATES | FEATURE_STATUS | FEATURE_STORE_STATE;
 
 /// An open connection after its handshake.
 pub(crate) struct AdminConnection {
@@ -133,6 +127,8 @@ impl AdminConnection {
     pub(crate) fn details(&mut self) -> anyhow::Result<DetailedStatus> {
         match self.exchange(&Control::StatusRequest)? {
             Control::DetailedStatus(status) => Ok(status),
+            // A member that is still starting may have no details yet.
+            Control::FullStatus(status) => Ok(status.into()),
             _ => bail!(
                 "{} sent no details of its status: upgrade that server",
                 self.address

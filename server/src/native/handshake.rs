@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_protocol::control::{
-    FEATURE_CLUSTER, FEATURE_DETAILED_STATUS, FEATURE_FULL_STATUS, FEATURE_MAP, FEATURE_REFERENCES,
-    FEATURE_SCANS, FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES,
-    FEATURE_UPDATES, MAGIC, THREAD_TIMES_SETTING, VERSION,
+    FEATURE_CLUSTER, FEATURE_MAP, FEATURE_REFERENCES, FEATURE_SCANS, FEATURE_SERVER_TIME,
+    FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES, FEATURE_UPDATES, MAGIC,
+    THREAD_TIMES_SETTING, VERSION,
 };
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::store_state::STORE_STATE_SETTING;
@@ -21,8 +21,6 @@ use crate::native::protocol_error::ProtocolError;
 
 /// The features that this server offers to every client, except partition maps.
 const FEATURES: u64 = FEATURE_STATUS
-    | FEATURE_FULL_STATUS
-    | FEATURE_DETAILED_STATUS
     | FEATURE_THREAD_TIMES
     | FEATURE_STORE_STATE
     | FEATURE_REFERENCES
@@ -69,10 +67,6 @@ pub(crate) struct HandshakeResult {
     pub(crate) timed: bool,
     /// The client is sent partition maps.
     pub(crate) maps: bool,
-    /// Statuses include the memory.
-    pub(crate) full_status: bool,
-    /// Statuses include the details.
-    pub(crate) detailed_status: bool,
     thread_times: bool,
     store_state: bool,
 }
@@ -110,8 +104,6 @@ impl ServerIdentity {
             references: features & FEATURE_REFERENCES != 0,
             timed: features & FEATURE_SERVER_TIME != 0,
             maps: features & FEATURE_MAP != 0,
-            full_status: features & FEATURE_FULL_STATUS != 0,
-            detailed_status: features & FEATURE_DETAILED_STATUS != 0,
             thread_times: features & FEATURE_THREAD_TIMES != 0,
             store_state: features & FEATURE_STORE_STATE != 0,
         })
@@ -119,16 +111,12 @@ impl ServerIdentity {
 
     /// The server's present status.
     pub(crate) fn status(&self, greeted: HandshakeResult) -> Control {
-        let status = (self.status)();
-        if !greeted.full_status {
-            return Control::Status(status);
-        }
         let full = FullStatus {
-            status,
+            status: (self.status)(),
             memory_bytes: self.memory_bytes,
             max_memory_bytes: self.max_memory_bytes,
         };
-        match self.details.as_ref().filter(|_| greeted.detailed_status) {
+        match &self.details {
             Some(StatusDetails(details)) => {
                 let mut status = DetailedStatus { full, ..details() };
                 if !greeted.store_state {

@@ -96,7 +96,10 @@ fn map_changes_are_sent_only_to_clients_that_support_them() {
     let mut ask = SendBuffer::default();
     Control::StatusRequest.write(&mut ask);
     untold.send(ask.pending());
-    assert!(matches!(untold.receive_control(), Control::Status(_)));
+    assert!(matches!(
+        untold.receive_control(),
+        Control::DetailedStatus(_)
+    ));
     drop((told, untold));
     for server in servers {
         assert_eq!(server.stop().dropped, 0);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::common;
-use batchkv_protocol::control::{FEATURE_FULL_STATUS, FEATURE_REFERENCES, FEATURE_SERVER_TIME};
+use batchkv_protocol::control::{FEATURE_REFERENCES, FEATURE_SERVER_TIME};
 use batchkv_protocol::limits::{
     BUFFER_BYTES_MAX, FRAME_BYTES, OPERATIONS_PER_REQUEST_MAX, REQUESTS_OPEN_MAX, VALUE_BYTES_MAX,
 };
@@ -300,8 +300,6 @@ proptest! {
 #[test]
 fn status_is_answered_on_request() {
     let mut bench = Bench::new();
-    assert_eq!(bench.status(), Control::Status(Status::default()));
-    let mut bench = Bench::offering(FEATURE_FULL_STATUS);
     let full = FullStatus {
         status: Status::default(),
         memory_bytes: 1 << 30,

@@ -1,6 +1,6 @@
 //! A member's status has the CPU time of all its threads, for a client that asks for them.
 
-use batchkv_client::connect::{ConnectOptions, Greeting, greet, greet_with_thread_times};
+use batchkv_client::connect::{ConnectOptions, Greeting, greet};
 use batchkv_client::pipelined_request::NoRequest;
 use batchkv_protocol::control::THREAD_TIMES_SETTING;
 use batchkv_telemetry::ThreadTimes;
@@ -24,7 +24,15 @@ async fn a_member_names_its_consensus_thread_and_its_main_thread() {
         status: true,
         ..ConnectOptions::default()
     };
-    let greeting = greet_with_thread_times(&address, &options).await.unwrap();
+    let greeting = greet(
+        &address,
+        &ConnectOptions {
+            thread_times: true,
+            ..options.clone()
+        },
+    )
+    .await
+    .unwrap();
     let times = thread_times(greeting).await.unwrap();
     let counts = ["consensus-", "main", "server-"].map(|name| times.cpu_secs(name).len());
     assert_eq!(counts, [1, 1, 3], "{times}");

@@ -102,7 +102,7 @@ async fn run(
     }
 }
 
-/// The same operation in a form that servers without updates know, if there is one.
+/// The same operation without an update, if there is one. Only these forms reach the store of `--target`.
 fn without_update(
     key: &[u8],
     update: Update<'_>,

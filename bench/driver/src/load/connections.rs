@@ -16,7 +16,6 @@ use batchkv_client::error::{ConnectError, Loss};
 use batchkv_client::host_checks::{check_hosts, check_seeds};
 use batchkv_client::pipelined_request::PipelinedRequest;
 use batchkv_client::routing_table::RoutingTable;
-use batchkv_protocol::control::FEATURE_UPDATES;
 use batchkv_report::measurement::counts::{Account, Kinds};
 use batchkv_targets::{FAILOVER_TIME, MemberInUse, Target};
 use tokio::task::{JoinSet, spawn_local};
@@ -30,17 +29,6 @@ use crate::load::worker::Worker;
 
 /// Time for a cluster's server to push its first map.
 const MAP_TIME: Duration = Duration::from_secs(4);
-
-/// Why a worker has no connections.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ConnectFailure {
-    #[error(transparent)]
-    Connect(#[from] ConnectError),
-    #[error(
-        "the server at {0} does not offer --ttl, incr, cas and F-atomic; upgrade it, or leave these out"
-    )]
-    NoUpdates(String),
-}
 
 /// A worker's connections.
 pub(super) struct WorkerConnections {
@@ -85,7 +73,7 @@ impl WorkerConnections {
         index: usize,
         registry: &Arc<ServerRegistry>,
         pumps: &mut JoinSet<()>,
-    ) -> Result<Self, ConnectFailure> {
+    ) -> Result<Self, ConnectError> {
         let client_id = config.position.client_id(run);
         let options = ConnectOptions {
             client_id: Some(client_id),
@@ -113,20 +101,19 @@ impl WorkerConnections {
             for target in &config.targets {
                 firsts.push(greet_relay(target, &options, &mut members).await?);
             }
-            return Ok(Self::fixed(config, index, &options, firsts, members, pumps).await?);
+            return Self::fixed(config, index, &options, firsts, members, pumps).await;
         }
         let greeted = greet_each(&config.hosts, &options).await;
-        check_updates(config, &greeted)?;
         let mut answered = greeted.iter().flatten();
         if let Some(member) = answered.find(|greeting| greeting.is_of_cluster()) {
             let count = connections_of(config, index, member.hello().threads as usize);
             let count = NonZeroUsize::new(count).unwrap_or(NonZeroUsize::MIN);
             let each = count.saturating_mul(CONNECTIONS_PER_TURN);
             let greeted = greeted.into_iter().map(Result::ok).collect();
-            return Ok(Self::of_cluster(config, greeted, options, each, registry).await?);
+            return Self::of_cluster(config, greeted, options, each, registry).await;
         }
         let firsts = greeted.into_iter().collect::<Result<_, _>>()?;
-        Ok(Self::fixed(config, index, &options, firsts, Vec::new(), pumps).await?)
+        Self::fixed(config, index, &options, firsts, Vec::new(), pumps).await
     }
 
     /// Connects to servers that each have their partitions for good.
@@ -319,23 +306,6 @@ async fn greet_relay(
         members.push(member);
     }
     greet_over_pipe(pipe, &target.to_string(), options).await
-}
-
-/// Refuses a server whose hello lacks the updates that the workload needs. A relay never offers that feature: the
-/// configuration has checked its store.
-fn check_updates(
-    config: &Config,
-    greeted: &[Result<Greeting, ConnectError>],
-) -> Result<(), ConnectFailure> {
-    for (host, greeting) in config.hosts.iter().zip(greeted) {
-        if let Ok(greeting) = greeting
-            && config.spec.needs_updates()
-            && greeting.hello().features & FEATURE_UPDATES == 0
-        {
-            return Err(ConnectFailure::NoUpdates(host.clone()));
-        }
-    }
-    Ok(())
 }
 
 fn traffic<'a, X: PipelinedRequest + 'a>(

@@ -19,7 +19,7 @@ use crate::clock::{self, never};
 use crate::command::config::{Config, SCANS_NEED};
 use crate::command::config_error::{ConfigError, wrong};
 use crate::command::consistency_levels::ConsistencyLevels;
-use crate::load::connections::{ConnectFailure, WorkerConnections};
+use crate::load::connections::WorkerConnections;
 use crate::load::precise_timer::PreciseTimer;
 use crate::load::report::{Message, WorkerTotals};
 use crate::load::server_registry::ServerRegistry;
@@ -120,12 +120,7 @@ async fn work(
     let mut pumps = JoinSet::new();
     let links = match WorkerConnections::connect(config, run, index, registry, &mut pumps).await {
         Ok(links) => Rc::new(links),
-        Err(failure @ ConnectFailure::NoUpdates(_)) => {
-            let wrong = ConfigError::hosts(&config.hosts, &failure.to_string());
-            let _ = report.send(Message::WrongFlag(wrong));
-            return;
-        }
-        Err(ConnectFailure::Connect(error)) => {
+        Err(error) => {
             let text = error.to_string();
             let message = match error {
                 ConnectError::Order { .. } | ConnectError::Maps { .. } => {

@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use batchkv_client::Credentials;
-use batchkv_client::connect::{
-    ConnectOptions, Greeting, greet, greet_over_pipe, greet_with_thread_times,
-};
+use batchkv_client::connect::{ConnectOptions, Greeting, greet, greet_over_pipe};
 use batchkv_client::connection::Connection;
 use batchkv_client::pipelined_request::NoRequest;
 use batchkv_protocol::DetailedStatus;
@@ -83,7 +81,15 @@ pub(super) async fn open(
             let (pipe, _member) = target.connect(client_id);
             greet_over_pipe(pipe, address, &options).await.ok()?
         }
-        None => greet_with_thread_times(address, &options).await.ok()?,
+        None => greet(
+            address,
+            &ConnectOptions {
+                thread_times: true,
+                ..options
+            },
+        )
+        .await
+        .ok()?,
     };
     let features = first.hello().features;
     if features & FEATURE_STATUS == 0 {

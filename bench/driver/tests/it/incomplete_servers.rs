@@ -3,7 +3,7 @@
 use crate::harness::{SMALL, Scratch, client, reasons};
 use batchkv_client::protocol::control::FEATURE_STATUS;
 use batchkv_client::protocol::frame::{self, Kind};
-use batchkv_client::protocol::{Control, Status};
+use batchkv_client::protocol::{Control, FullStatus, Status};
 use batchkv_fakes::server as fake_server;
 use batchkv_report::measurement::clock_offset::READINGS;
 use std::net::TcpListener;
@@ -73,7 +73,7 @@ fn run_with_clock(
         let asked = peer.frame()?.unwrap();
         let mut hello = fake_server::hello(0, 1);
         if let Control::ClientHello(asked) = Control::decode(&asked).unwrap() {
-            hello.features = asked.features & FEATURE_STATUS;
+            hello.features |= asked.features & FEATURE_STATUS;
         }
         peer.say(&Control::ServerHello(hello))?;
         while let Some(body) = peer.frame()? {
@@ -82,10 +82,14 @@ fn run_with_clock(
                 let Some(elapsed) = clock(begin.elapsed()) else {
                     break;
                 };
-                peer.say(&Control::Status(Status {
+                let status = Status {
                     unix_nanos: elapsed.as_nanos() as u64,
                     machine: 1,
                     threads_cpu_micros: vec![elapsed.as_micros() as u64 / 2],
+                };
+                peer.say(&Control::FullStatus(FullStatus {
+                    status,
+                    ..FullStatus::default()
                 }))?;
             } else {
                 peer.respond(&body, &store)?;

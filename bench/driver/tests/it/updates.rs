@@ -185,16 +185,11 @@ fn a_record_that_outlives_its_time_is_invalid() {
 }
 
 #[test]
-fn servers_without_updates_and_etcd_are_refused_before_the_run() {
+fn updates_on_etcd_are_refused_before_the_run() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = fake_server::start_with(listener, |mut peer| {
-        peer.greet(fake_server::hello(0, 1))?;
-        peer.frame().map(drop)
-    });
+    let address = listener.local_addr().unwrap();
     for words in ["--ttl 1s", "--mix incr=1", "--workload F-atomic"] {
-        for (store, cure) in [("--hosts ", "upgrade it"), ("--target etcd://", "redis://")] {
-            let (code, _, complaints) = client(&format!("{store}{address} {SMALL} {words}"));
-            assert!(code == 2 && complaints.contains(cure), "{complaints}");
-        }
+        let (code, _, complaints) = client(&format!("--target etcd://{address} {SMALL} {words}"));
+        assert!(code == 2 && complaints.contains("redis://"), "{complaints}");
     }
 }

@@ -12,7 +12,7 @@ async fn greet_any(
     options: &ConnectOptions,
 ) -> Result<Greeting, ConnectError> {
     within(name, options, |stage| {
-        reach(addresses, name, options, 0, stage, |_| Ok(()))
+        reach(addresses, name, options, stage, |_| Ok(()))
     })
     .await
 }

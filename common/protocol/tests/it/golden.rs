@@ -63,11 +63,8 @@ enum Frame {
         pieces_items: Bare<Piece>,
     },
     StatusRequest,
-    Status {
-        unix_nanos: u64,
-        machine: u64,
-        threads_cpu_micros: Vec<u64>,
-    },
+    #[expect(dead_code, reason = "it keeps the tags of the later frames")]
+    Unused,
     TimedAnswer {
         id: u64,
         last: bool,
@@ -180,24 +177,10 @@ fn a_servers_hello() {
 }
 
 #[test]
-fn a_server_s_status() {
+fn a_status_request() {
     let mut out = SendBuffer::default();
     Control::StatusRequest.write(&mut out);
     assert_same(&out, &Frame::StatusRequest);
-
-    let mut out = SendBuffer::default();
-    Control::Status(Status {
-        unix_nanos: 1 << 60,
-        machine: u64::MAX,
-        threads_cpu_micros: vec![0, 251, 1 << 40],
-    })
-    .write(&mut out);
-    let oracle = Frame::Status {
-        unix_nanos: 1 << 60,
-        machine: u64::MAX,
-        threads_cpu_micros: vec![0, 251, 1 << 40],
-    };
-    assert_same(&out, &oracle);
 }
 
 #[test]

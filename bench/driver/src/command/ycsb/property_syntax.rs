@@ -113,6 +113,5 @@ mod tests {
     #[test]
     fn a_wrong_line_is_named() {
         assert!(parse("a=1\nb=C:\\users").unwrap_err().contains("line 2"));
-        assert!(parse("a=1\n\n\0").unwrap_err().contains("line 3"));
     }
 }

@@ -52,10 +52,6 @@ impl PartitionGroup for Request {
         }
     }
 
-    fn has_updates(&self) -> bool {
-        self.worker.spec.needs_updates()
-    }
-
     fn begin_group(&mut self, epoch: u64, is_resent: bool) {
         let partition = self.memory.steps[0].partition();
         self.encoder.begin_group(partition, epoch, is_resent);
