@@ -9,7 +9,7 @@ const RESEND_TIMES: [Duration; 2] = [Duration::from_millis(2), Duration::from_mi
 /// Pauses that grow. The default is for groups that are resent.
 ///
 /// ```
-/// use batchkv_client::backoff::Backoff;
+/// use batchkv_client::internal::Backoff;
 ///
 /// let mut backoff = Backoff::default();
 /// let first = backoff.longest();

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Why a connection ended. Operations without an answer are then unknown or not sent, see
-/// [`LostRequest`](crate::pipelined_request::LostRequest).
+/// [`LostRequest`](crate::wire::pipelined_request::LostRequest).
 #[derive(Debug, thiserror::Error)]
 #[error("connection to {address}: {loss}")]
 pub struct ConnectionError {

@@ -20,65 +20,52 @@
 //! # }
 //! ```
 //!
-//! ```text
-//!  get, put -> OperationQueue -.
-//!                              v
-//!  Batch -> RoutingPlan (groups by server and partition) -> PipelinedRequest -> ServerConnections -> Connection (handle)
-//!             ^ built from the RoutingTable, which hellos, pushed maps and refusals update              queue |
-//!  Answers <-------------------------- answers, one per operation ---------------- Session <-> IoTask <-> socket
-//! ```
-//!
-//! The folders follow that path: `api`, then `routing` or [`cluster`], then `net` (sockets) and `wire` (bytes).
-//!
-//! Start with [`Client`]. The layers below it are public, too:
-//! - [`pipelined_request`]: the trait of all requests that a connection sends. Implement it for full control.
-//! - [`connect`] and [`connection`]: single connections.
-//! - [`session`]: the protocol without a socket.
-//! - [`cluster`] and [`connection_pool`]: the sender for a cluster, which resends operations, and its connections.
+//! Start with [`Client`]. The items of this page are the library's interface. Its hidden items serve batchkv's own programs, and may
+//! change in any version.
+
+// The folders follow the path of an operation: `api`, then `routing` or `cluster`, then `net` (sockets) and `wire` (bytes).
+//
+//  get, put -> OperationQueue -.
+//                              v
+//  Batch -> RoutingPlan (groups by server and partition) -> PipelinedRequest -> ServerConnections -> Connection (handle)
+//             ^ built from the RoutingTable, which hellos, pushed maps and refusals update              queue |
+//  Answers <-------------------------- answers, one per operation ---------------- Session <-> IoTask <-> socket
 
 #![forbid(unsafe_code)]
 
 mod api;
-#[doc(hidden)]
-pub mod backoff;
-pub mod cluster;
+mod backoff;
+mod cluster;
 pub mod error;
+#[doc(hidden)]
+pub mod internal;
 mod net;
 mod routing;
 mod wire;
 
-pub use net::{connect, connection, connection_pool, io_task};
-pub use routing::routing_table;
-pub use wire::{operation_kind, pipelined_request, session};
-
-// Second paths to the types below, and helpers of the load driver.
-#[doc(hidden)]
-pub use {
-    api::{answers, batch, client, key_pages, operation_error},
-    net::{dial, system_limits},
-    routing::{grouping, host_checks},
-};
-
 pub use api::answers::{Answers, Outcome};
 pub use api::batch::{Batch, BatchError};
-pub use api::client::{Client, DEADLINE, Options};
+pub use api::client::Client;
 pub use api::client_builder::ClientBuilder;
 pub use api::key_pages::KeyPage;
 pub use api::operation_error::{OperationError, ServerFailures};
+pub use api::options::{Options, Reads};
 pub use api::single_operations::VersionedValue;
 pub use api::updates::UpdateOutcome;
-pub use cluster::{Reads, Retries};
+pub use cluster::Retries;
 pub use error::{ConnectError, ConnectionError};
+pub use net::connection::FinalCounts;
 pub use net::system_limits::SystemLimit;
 
 /// The type of returned values.
 pub use bytes::Bytes;
 
+pub use batchkv_protocol::group_options::ANY_VERSION;
 pub use batchkv_protocol::record::{
     Change, Expiry, Returns, Update, UpdateAnswer, UpdateStatus, When,
 };
-pub use batchkv_protocol::{Ack, Refusal};
+pub use batchkv_protocol::{Ack, Counters, Freshness, Ownership, Records, Refusal};
 pub use batchkv_security::{CredentialFiles, Credentials, FileError};
 
-/// The protocol crate; its types appear in the signatures of this crate.
+#[doc(hidden)]
 pub use batchkv_protocol as protocol;

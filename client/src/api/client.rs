@@ -3,7 +3,7 @@
 use crate::api::answers::Answers;
 use crate::api::batch::Batch;
 use crate::api::operation_queues::OperationQueues;
-pub use crate::api::options::{DEADLINE, Options};
+use crate::api::options::Options;
 use crate::cluster::group_sender::CONNECTIONS_PER_TURN;
 use crate::cluster::{Caller, ExactlyOnce, Retries};
 use crate::error::{ConnectError, ConnectionError};
@@ -130,6 +130,7 @@ impl Client {
 
     /// The id that this client sends on all its connections.
     #[must_use]
+    #[doc(hidden)]
     pub fn id(&self) -> [u8; 16] {
         self.shared.id
     }

@@ -1,7 +1,8 @@
 //! Builds a client from the settings that differ from the defaults.
 
-use crate::api::client::{Client, Options};
-use crate::cluster::Reads;
+use crate::api::client::Client;
+use crate::api::options::Options;
+use crate::api::options::Reads;
 use crate::error::ConnectError;
 use batchkv_protocol::Ack;
 use batchkv_security::Credentials;
@@ -37,7 +38,7 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// How long an operation may wait and retry; default [`DEADLINE`](crate::DEADLINE). See [`Options::deadline`].
+    /// How long an operation may wait and retry; default 10 s. See [`Options::deadline`].
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.options.deadline = deadline;
         self
@@ -61,13 +62,13 @@ impl ClientBuilder {
         self
     }
 
-    /// Time limit for reaching a server; default [`CONNECT_TIME`](crate::connect::CONNECT_TIME).
+    /// Time limit for reaching a server; default [`CONNECT_TIME`](crate::net::connect::CONNECT_TIME).
     pub fn connect_time(mut self, time: Duration) -> Self {
         self.options.connect.connect_time = time;
         self
     }
 
-    /// How long a server that owes answers may be silent; default [`SILENCE_TIME`](crate::connect::SILENCE_TIME).
+    /// How long a server that owes answers may be silent; default [`SILENCE_TIME`](crate::net::connect::SILENCE_TIME).
     pub fn silence_time(mut self, time: Duration) -> Self {
         self.options.connect.silence_time = time;
         self

@@ -24,6 +24,7 @@ pub const DEADLINE: Duration = Duration::from_secs(10);
 pub struct Options {
     /// How the client makes and keeps each connection. The client sets `maps` and `cluster` itself, and `client_id`
     /// if it is `None`.
+    #[doc(hidden)]
     pub connect: ConnectOptions,
     /// Number of connections to each server; batches use them in turn. A server serves each connection on one of its
     /// threads, so more connections than server threads gain nothing. A member of a cluster gets twice as many: reads have
@@ -42,7 +43,7 @@ pub struct Options {
 }
 
 impl Default for Options {
-    /// One connection to each server, [`DEADLINE`], linearizable reads and writes acknowledged by a majority.
+    /// One connection to each server, a timeout of 10 s, linearizable reads and writes acknowledged by a majority.
     fn default() -> Self {
         Self {
             connect: ConnectOptions::default(),

@@ -14,7 +14,7 @@ pub const NUMBERS_AHEAD_MAX: u64 = 1024;
 /// A client session in one partition.
 ///
 /// ```
-/// use batchkv_client::cluster::client_session::ClientSession;
+/// use batchkv_client::internal::cluster::client_session::ClientSession;
 ///
 /// let mut session = ClientSession::new(7);
 /// let (first, second) = (session.take().unwrap(), session.take().unwrap());

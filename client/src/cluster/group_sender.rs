@@ -14,10 +14,11 @@
 pub(super) mod request;
 
 use self::request::{GroupRequest, InFlightGroup, RequestKind, SessionOpening};
+use super::Retries;
 use super::partition_group::{PartitionGroup, Sending};
 use super::partition_session::{NoNumber, PartitionSession};
 use super::retry_policy::{RetryDecision, RetryPolicy};
-use super::{Reads, Retries};
+use crate::api::options::Reads;
 use crate::backoff::Backoff;
 use crate::error::{ConnectionError, Loss};
 use crate::net::connection::Connection;
@@ -48,15 +49,15 @@ const ANSWER_TIME_MIN: Duration = Duration::from_secs(5);
 /// Sends groups to the leaders of their partitions.
 ///
 /// ```no_run
-/// use batchkv_client::cluster::group_sender::{GroupSender, SenderTask};
-/// use batchkv_client::cluster::partition_group::{GroupRequirements, PartitionGroup};
-/// use batchkv_client::connect::{ConnectOptions, greet};
-/// use batchkv_client::connection_pool::{ConnectionPool, Reconnector};
-/// use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
-/// use batchkv_client::pipelined_request::{LostRequest, PipelinedRequest};
+/// use batchkv_client::internal::cluster::group_sender::{GroupSender, SenderTask};
+/// use batchkv_client::internal::cluster::partition_group::{GroupRequirements, PartitionGroup};
+/// use batchkv_client::internal::connect::{ConnectOptions, greet};
+/// use batchkv_client::internal::connection_pool::{ConnectionPool, Reconnector};
+/// use batchkv_client::internal::operation_kind::{AnswerMismatch, OperationKind};
+/// use batchkv_client::internal::pipelined_request::{LostRequest, PipelinedRequest};
 /// use batchkv_client::protocol::{Ack, Answer, RequestWriter};
-/// use batchkv_client::routing_table::RoutingTable;
-/// use batchkv_client::{Reads, client::DEADLINE};
+/// use batchkv_client::internal::routing_table::RoutingTable;
+/// use batchkv_client::{Reads, internal::DEADLINE};
 /// use std::{num::NonZeroUsize, sync::Arc};
 ///
 /// /// Stores "apple" under "fruit".

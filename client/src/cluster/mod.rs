@@ -10,11 +10,10 @@
 //!                  <- what an answer means: settled, or sent again           retry_policy
 //! ```
 //!
-//! A program that needs more speed than [`Client`](crate::Client) gives writes its own [`PartitionGroup`], which a
-//! [`GroupSender`] sends over a [`ConnectionPool`](crate::connection_pool::ConnectionPool). The load driver does so.
+//! The load driver has its own [`PartitionGroup`], which a
+//! [`GroupSender`] sends over a [`ConnectionPool`](crate::net::connection_pool::ConnectionPool).
 
 mod batch_split;
-#[doc(hidden)]
 pub mod client_session;
 mod exactly_once;
 mod execution;
@@ -27,10 +26,8 @@ mod partition_silence;
 pub mod retry_policy;
 mod shared_group;
 mod wave_sender;
-#[doc(hidden)]
 pub mod waves;
 
-pub use crate::api::options::Reads;
 pub(crate) use exactly_once::ExactlyOnce;
 pub use group_sender::GroupSender;
 pub use group_sender::request::GroupRequest;

@@ -158,7 +158,7 @@ impl<P> Outbox<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::DEADLINE;
+    use crate::api::options::DEADLINE;
     use crate::cluster::waves::wait_time_max;
     use proptest::prelude::*;
     use std::collections::BTreeSet;

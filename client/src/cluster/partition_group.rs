@@ -1,6 +1,6 @@
 //! What a [`GroupSender`](super::GroupSender) sends: a group of operations on one partition, and what it needs.
 
-use super::Reads;
+use crate::api::options::Reads;
 use crate::wire::pipelined_request::PipelinedRequest;
 use batchkv_protocol::{Ack, Answer};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use std::time::Duration;
 ///   [`written`](PipelinedRequest::written) is called for the first time only.
 /// - Each operation is answered once. Refusals that pass are no answers.
 /// - [`ended`](PipelinedRequest::ended) is called when the group is settled, or when its deadline has passed.
-///   [`LostRequest::sent`](crate::pipelined_request::LostRequest::sent) then tells how many operations may take effect.
+///   [`LostRequest::sent`](crate::wire::pipelined_request::LostRequest::sent) then tells how many operations may take effect.
 pub trait PartitionGroup: PipelinedRequest + Sized {
     /// Whether the sender remembers lost connections, so that a program which measures can account for all of them.
     const REMEMBERS_CONNECTIONS: bool = false;

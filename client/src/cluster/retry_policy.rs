@@ -25,7 +25,7 @@ pub enum RetryDecision {
 ///
 /// ```
 /// use batchkv_client::Refusal;
-/// use batchkv_client::cluster::retry_policy::{RetryDecision, RetryPolicy};
+/// use batchkv_client::internal::cluster::retry_policy::{RetryDecision, RetryPolicy};
 ///
 /// let mut policy = RetryPolicy::default();
 /// assert_eq!(policy.refused(Refusal::NoLeader), Some(RetryDecision::Again(None)));

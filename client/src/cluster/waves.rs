@@ -164,7 +164,7 @@ mod tests {
     /// Waves that have taken `WAVE_TIME`, and the time after the last.
     fn warm() -> (Waves, Instant) {
         let mut now = Instant::now();
-        let mut waves = Waves::new(now, crate::DEADLINE);
+        let mut waves = Waves::new(now, crate::api::options::DEADLINE);
         for _ in 0..4 {
             let wave = waves.leave(now, 1);
             now += WAVE_TIME;

@@ -194,7 +194,7 @@ impl fmt::Debug for Greeting {
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), batchkv_client::ConnectError> {
-/// use batchkv_client::connect::{ConnectOptions, greet};
+/// use batchkv_client::internal::connect::{ConnectOptions, greet};
 ///
 /// let greeting = greet("127.0.0.1:8080", &ConnectOptions::default()).await?;
 /// println!("{} partitions", greeting.map().partitions().len());
@@ -230,7 +230,6 @@ pub(crate) async fn greet_that(
 ///
 /// # Errors
 /// As [`greet`].
-#[doc(hidden)]
 pub async fn greet_over_pipe(
     pipe: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     name: &str,
@@ -245,7 +244,7 @@ pub async fn greet_over_pipe(
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), batchkv_client::ConnectError> {
-/// use batchkv_client::connect::{ConnectOptions, greet_all};
+/// use batchkv_client::internal::connect::{ConnectOptions, greet_all};
 ///
 /// for greeting in greet_all(&["a:8080", "b:8080"], &ConnectOptions::default()).await? {
 ///     println!("server {}", greeting.hello().server_index);
@@ -301,8 +300,8 @@ pub async fn greet_each(
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use batchkv_client::connect::{ConnectOptions, open};
-/// use batchkv_client::pipelined_request::NoRequest;
+/// use batchkv_client::internal::connect::{ConnectOptions, open};
+/// use batchkv_client::internal::pipelined_request::NoRequest;
 ///
 /// let options = ConnectOptions {
 ///     status: true,

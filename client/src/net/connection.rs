@@ -1,4 +1,4 @@
-//! The handle of one connection: it takes requests, and its [`IoTask`](crate::io_task::IoTask) sends them.
+//! The handle of one connection: it takes requests, and its [`IoTask`](crate::net::io_task::IoTask) sends them.
 
 use crate::error::{ConnectionError, Loss};
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 use tokio::sync::oneshot;
 
-/// A connection to one server, made by [`open`](crate::connect::open).
+/// A connection to one server, made by [`open`](crate::net::connect::open).
 ///
 /// The client sends requests in the order of submission. At most
 /// [`REQUESTS_UNANSWERED_MAX`](batchkv_protocol::limits::REQUESTS_UNANSWERED_MAX) are unanswered at a time; later ones wait
@@ -70,7 +70,7 @@ impl AddAssign for FinalCounts {
     }
 }
 
-/// State shared by the handle and the [`IoTask`](crate::io_task::IoTask). The lock is held only to move a few values per
+/// State shared by the handle and the [`IoTask`](crate::net::io_task::IoTask). The lock is held only to move a few values per
 /// request, and never while a method of a request runs.
 pub(crate) struct ConnectionShared<X> {
     pub(crate) address: String,
@@ -187,7 +187,7 @@ impl<X: PipelinedRequest> Connection<X> {
     }
 
     /// Asks for the server's status. The answer comes between the answers to requests. `None` if the server does not support
-    /// the question, or if the client did not [enable](crate::connect::ConnectOptions::status) it.
+    /// the question, or if the client did not [enable](crate::net::connect::ConnectOptions::status) it.
     ///
     /// # Errors
     /// When the connection is lost or closed before the status comes.

@@ -18,10 +18,10 @@ use tokio::time::{Instant, timeout_at};
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// use batchkv_client::connect::{ConnectOptions, greet};
-/// use batchkv_client::connection_pool::{ConnectionPool, Reconnector};
-/// use batchkv_client::pipelined_request::NoRequest;
-/// use batchkv_client::routing_table::RoutingTable;
+/// use batchkv_client::internal::connect::{ConnectOptions, greet};
+/// use batchkv_client::internal::connection_pool::{ConnectionPool, Reconnector};
+/// use batchkv_client::internal::pipelined_request::NoRequest;
+/// use batchkv_client::internal::routing_table::RoutingTable;
 /// use std::num::NonZeroUsize;
 /// use std::sync::Arc;
 ///

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 ///
 /// ```no_run
 /// # async fn example() -> std::io::Result<()> {
-/// let stream = batchkv_client::dial::connect("localhost:8080").await?;
+/// let stream = batchkv_client::internal::dial::connect("localhost:8080").await?;
 /// println!("{}", stream.peer_addr()?);
 /// # Ok(())
 /// # }

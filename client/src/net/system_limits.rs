@@ -31,7 +31,7 @@ impl SystemLimit {
     /// The limit that caused `error`, if one did.
     ///
     /// ```
-    /// use batchkv_client::system_limits::SystemLimit;
+    /// use batchkv_client::SystemLimit;
     /// use std::io;
     ///
     /// assert_eq!(SystemLimit::behind(&io::ErrorKind::ConnectionRefused.into()), None);

@@ -6,7 +6,7 @@ use std::ops::Range;
 /// the same key.
 ///
 /// ```
-/// let mut grouping = batchkv_client::grouping::Grouping::default();
+/// let mut grouping = batchkv_client::internal::grouping::Grouping::default();
 /// assert_eq!(grouping.sort(&[2u16, 0, 2, 1], 3), [1, 3, 0, 2]);
 /// assert_eq!(grouping.range(2), 2..4);
 /// ```

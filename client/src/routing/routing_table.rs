@@ -13,7 +13,7 @@ use tokio::sync::watch;
 ///
 /// ```
 /// use batchkv_client::protocol::{Ownership, PartitionMap};
-/// use batchkv_client::routing_table::RoutingTable;
+/// use batchkv_client::internal::routing_table::RoutingTable;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let routes = RoutingTable::new(&PartitionMap::fixed(4, 2)?);

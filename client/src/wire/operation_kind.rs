@@ -7,7 +7,7 @@ use std::fmt;
 /// The kind of an operation.
 ///
 /// ```
-/// use batchkv_client::operation_kind::OperationKind;
+/// use batchkv_client::internal::operation_kind::OperationKind;
 /// use batchkv_client::protocol::Answer;
 ///
 /// assert!(OperationKind::Get.check(&Answer::Missing).is_ok());

@@ -17,8 +17,8 @@ use std::time::Duration;
 /// 3. [`ended`](Self::ended) at the end.
 ///
 /// ```
-/// use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
-/// use batchkv_client::pipelined_request::{LostRequest, PipelinedRequest};
+/// use batchkv_client::internal::operation_kind::{AnswerMismatch, OperationKind};
+/// use batchkv_client::internal::pipelined_request::{LostRequest, PipelinedRequest};
 /// use batchkv_client::protocol::{Answer, RequestWriter};
 ///
 /// /// Gets one key and prints its value.
@@ -91,7 +91,7 @@ pub trait PipelinedRequest {
     }
 
     /// The server took this long for a frame of answers: from reading the last byte of the request's frame to finishing the
-    /// frame of answers. See [`ConnectOptions::server_time`](crate::connect::ConnectOptions::server_time).
+    /// frame of answers. See [`ConnectOptions::server_time`](crate::net::connect::ConnectOptions::server_time).
     fn served(&mut self, _server_time: Duration) {}
 
     /// The answers to a group, some of which have come, are this fresh. Only groups that ask for it get this call.

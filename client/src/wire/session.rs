@@ -28,9 +28,9 @@ use std::time::Duration;
 /// The queue, the unanswered requests and the counts of one connection.
 ///
 /// ```
-/// use batchkv_client::pipelined_request::NoRequest;
+/// use batchkv_client::internal::pipelined_request::NoRequest;
 /// use batchkv_client::protocol::SendBuffer;
-/// use batchkv_client::session::Session;
+/// use batchkv_client::internal::session::Session;
 ///
 /// let (mut session, mut out) = (Session::<NoRequest>::default(), SendBuffer::default());
 /// session.ask_counters();

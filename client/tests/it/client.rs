@@ -1,6 +1,6 @@
 //! Tests of the client against a small server over real sockets.
 
-use batchkv_client::connect::CONNECT_TIME;
+use batchkv_client::internal::connect::CONNECT_TIME;
 use batchkv_client::protocol::limits::{
     KEY_BYTES_MAX, OPERATIONS_PER_REQUEST_MAX, VALUE_BYTES_MAX,
 };

@@ -1,6 +1,6 @@
 //! Tests of connecting: several hosts, and the error messages.
 
-use batchkv_client::connect::{ConnectOptions, greet, greet_all};
+use batchkv_client::internal::connect::{ConnectOptions, greet, greet_all};
 use batchkv_client::protocol::ServerHello;
 use batchkv_client::{Client, Options};
 use batchkv_fakes::server as fake_server;

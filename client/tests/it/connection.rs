@@ -1,10 +1,10 @@
 //! Tests of connections and their I/O tasks over real sockets.
 
-use batchkv_client::connect::{self, ConnectOptions};
-use batchkv_client::connection::Connection;
-use batchkv_client::io_task::IoTask;
-use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
-use batchkv_client::pipelined_request::{LostRequest, NoRequest, PipelinedRequest};
+use batchkv_client::internal::connect::{self, ConnectOptions};
+use batchkv_client::internal::connection::Connection;
+use batchkv_client::internal::io_task::IoTask;
+use batchkv_client::internal::operation_kind::{AnswerMismatch, OperationKind};
+use batchkv_client::internal::pipelined_request::{LostRequest, NoRequest, PipelinedRequest};
 use batchkv_client::protocol::control::FEATURE_STATUS;
 use batchkv_client::protocol::{
     Answer, Control, FullStatus, PartitionMap, RequestWriter, ServerHello, Status,

@@ -4,13 +4,13 @@ use crate::recording_request::{
     Recorder, answers, asked, control, fault, feed, lost, sent, timed_answer,
 };
 use batchkv_client::error::{AnswerError, Loss};
+use batchkv_client::internal::session::Session;
 use batchkv_client::protocol::control::{FEATURE_REFERENCES, FEATURE_SERVER_TIME};
 use batchkv_client::protocol::limits::{FRAME_BYTES, REQUESTS_UNANSWERED_MAX};
 use batchkv_client::protocol::{
     Answer, AnswerWriter, Control, Counters, ErrorFrame, FullStatus, Malformed, Operation,
     Position, References, RequestFrame, SendBuffer, Status, ValueDedup,
 };
-use batchkv_client::session::Session;
 use proptest::prelude::*;
 use std::time::Duration;
 
@@ -301,8 +301,8 @@ fn statuses_come_in_the_order_in_which_they_were_asked_for() {
     let question = control(&Control::StatusRequest);
     assert_eq!(sent(&mut session), [question.clone(), question].concat());
     feed(&mut session, &[told(1), told(2)].concat()).unwrap();
-    assert_eq!(session.take_status(), Some(status(1).into()));
-    assert_eq!(session.take_status(), Some(status(2).into()));
+    assert_eq!(session.take_status(), Some(status(1)));
+    assert_eq!(session.take_status(), Some(status(2)));
     assert_eq!(session.take_status(), None);
     let unasked = feed(&mut session, &told(3));
     assert!(matches!(unasked, Err(Loss::Unasked("a status"))));

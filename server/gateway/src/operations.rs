@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use batchkv_client::key_pages::KeyPager;
+use batchkv_client::internal::key_pages::KeyPager;
 use batchkv_client::protocol::record::Meta;
 use batchkv_client::{
     Answers, Batch, BatchError, KeyPage, Outcome, Update, UpdateAnswer, UpdateOutcome, UpdateStatus,

@@ -10,7 +10,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use batchkv_client::Batch;
-use batchkv_client::client::DEADLINE;
+use batchkv_client::internal::DEADLINE;
 use batchkv_protocol::Partitioning;
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use tokio::sync::{Semaphore, SemaphorePermit};

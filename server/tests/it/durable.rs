@@ -9,7 +9,7 @@ use std::sync::{Arc, Barrier, Mutex, mpsc};
 
 use crate::common::running::{config, runtime};
 use crate::common::{Server, directory, wait_until};
-use batchkv_client::connect::{ConnectOptions, greet};
+use batchkv_client::internal::connect::{ConnectOptions, greet};
 use batchkv_client::{Batch, Client, Options, Outcome};
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::executor::durable::{Durability, SyncPolicy};

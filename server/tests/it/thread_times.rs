@@ -1,7 +1,7 @@
 //! A member's status has the CPU time of all its threads, for a client that asks for them.
 
-use batchkv_client::connect::{ConnectOptions, Greeting, greet};
-use batchkv_client::pipelined_request::NoRequest;
+use batchkv_client::internal::connect::{ConnectOptions, Greeting, greet};
+use batchkv_client::internal::pipelined_request::NoRequest;
 use batchkv_protocol::control::THREAD_TIMES_SETTING;
 use batchkv_telemetry::ThreadTimes;
 

@@ -1,9 +1,5 @@
 //! Stand-ins that the tests of several crates share. No program contains them.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test stops at the first thing that fails"
-)]
 #![expect(missing_docs, reason = "only this workspace's tests use these items")]
 
 pub mod certificates;

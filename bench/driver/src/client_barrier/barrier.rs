@@ -30,7 +30,7 @@ use std::str::FromStr;
 use std::task::Poll;
 use std::time::Duration;
 
-use batchkv_client::dial;
+use batchkv_client::internal::dial;
 use batchkv_report::measurement::clock_offset::{Offset, READINGS, Rate};
 use batchkv_security::{
     AccessControl, HANDSHAKE_TIME_MAX, ListenerKind, Rejected, SecureStream, part,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use batchkv_client::Credentials;
-use batchkv_client::connect::{ConnectOptions, greet};
-use batchkv_client::pipelined_request::NoRequest;
+use batchkv_client::internal::connect::{ConnectOptions, greet};
+use batchkv_client::internal::pipelined_request::NoRequest;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 

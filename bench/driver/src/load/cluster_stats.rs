@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use batchkv_client::Reads;
-use batchkv_client::cluster::partition_group::Sending;
-use batchkv_client::routing_table::RoutingTable;
+use batchkv_client::internal::cluster::partition_group::Sending;
+use batchkv_client::internal::routing_table::RoutingTable;
 use batchkv_protocol::Freshness;
 use batchkv_protocol::request::GROUP_BYTES_MAX;
 use batchkv_report::measurement::cluster::{Retries, Staleness, Trouble};

@@ -5,17 +5,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batchkv_client::cluster::GroupSender;
-use batchkv_client::cluster::group_sender::{CONNECTIONS_PER_TURN, SenderTask};
-use batchkv_client::connect::{
+use batchkv_client::error::{ConnectError, Loss};
+use batchkv_client::internal::cluster::GroupSender;
+use batchkv_client::internal::cluster::group_sender::{CONNECTIONS_PER_TURN, SenderTask};
+use batchkv_client::internal::connect::{
     ConnectOptions, Greeting, SILENCE_TIME, greet_all, greet_each, greet_over_pipe,
 };
-use batchkv_client::connection::{Connection, Traffic};
-use batchkv_client::connection_pool::{ConnectionPool, Reconnector};
-use batchkv_client::error::{ConnectError, Loss};
-use batchkv_client::host_checks::{check_hosts, check_seeds};
-use batchkv_client::pipelined_request::PipelinedRequest;
-use batchkv_client::routing_table::RoutingTable;
+use batchkv_client::internal::connection::{Connection, Traffic};
+use batchkv_client::internal::connection_pool::{ConnectionPool, Reconnector};
+use batchkv_client::internal::host_checks::{check_hosts, check_seeds};
+use batchkv_client::internal::pipelined_request::PipelinedRequest;
+use batchkv_client::internal::routing_table::RoutingTable;
 use batchkv_report::measurement::counts::{Account, Kinds};
 use batchkv_targets::{FAILOVER_TIME, MemberInUse, Target};
 use tokio::task::{JoinSet, spawn_local};

@@ -1,6 +1,6 @@
 //! The figures of one second.
 
-use batchkv_client::connection::Traffic;
+use batchkv_client::internal::connection::Traffic;
 
 use batchkv_report::measurement::add_each;
 use batchkv_report::measurement::cluster::Trouble;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use batchkv_cli::parse_with_config;
-use batchkv_client::session::Session;
+use batchkv_client::internal::session::Session;
 use batchkv_protocol::{
     Answer, AnswerWriter, Operation, Position, ReceiveBuffer, RequestFrame, SendBuffer,
 };

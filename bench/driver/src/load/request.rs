@@ -22,8 +22,8 @@ mod timing;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use batchkv_client::operation_kind::AnswerMismatch;
-use batchkv_client::pipelined_request::{LostRequest, PipelinedRequest};
+use batchkv_client::internal::operation_kind::AnswerMismatch;
+use batchkv_client::internal::pipelined_request::{LostRequest, PipelinedRequest};
 use batchkv_protocol::{Answer, AnswerFrame, Freshness, RequestWriter};
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_workload::FormattedKeys;

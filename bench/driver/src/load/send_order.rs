@@ -5,7 +5,7 @@
 
 use std::mem;
 
-use batchkv_client::grouping::Grouping;
+use batchkv_client::internal::grouping::Grouping;
 
 use crate::load::memory::RequestMemory;
 use crate::load::step::Step;

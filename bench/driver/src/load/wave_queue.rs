@@ -1,4 +1,4 @@
-//! A task's requests to a cluster that wait for their wave. The library has [the rules](batchkv_client::cluster::waves).
+//! A task's requests to a cluster that wait for their wave. The library has [the rules](batchkv_client::internal::cluster::waves).
 //!
 //! Each step counts as a caller. Reads and writes leave together, so no write is held back for more company than a read.
 //!
@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Instant;
 
-use batchkv_client::cluster::waves::{Wave, Waves};
+use batchkv_client::internal::cluster::waves::{Wave, Waves};
 
 use crate::load::cluster_stats::DEADLINE;
 

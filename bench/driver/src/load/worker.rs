@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
-use batchkv_client::connection::Traffic;
 use batchkv_client::error::{ConnectionError, Loss};
-use batchkv_client::routing_table::RoutingTable;
+use batchkv_client::internal::connection::Traffic;
+use batchkv_client::internal::routing_table::RoutingTable;
 use batchkv_protocol::{Answer, Ownership, Refusal};
 use batchkv_report::history::value::ValueId;
 use batchkv_report::measurement::cluster::Trouble;

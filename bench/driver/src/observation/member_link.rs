@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use batchkv_client::connect::{ConnectOptions, greet};
-use batchkv_client::connection::Connection;
-use batchkv_client::operation_kind::AnswerMismatch;
-use batchkv_client::pipelined_request::{LostRequest, PipelinedRequest};
-use batchkv_client::routing_table::RoutingTable;
+use batchkv_client::internal::connect::{ConnectOptions, greet};
+use batchkv_client::internal::connection::Connection;
+use batchkv_client::internal::operation_kind::AnswerMismatch;
+use batchkv_client::internal::pipelined_request::{LostRequest, PipelinedRequest};
+use batchkv_client::internal::routing_table::RoutingTable;
 use batchkv_protocol::{Answer, RequestWriter};
 use batchkv_targets::{MemberConnection, SingleAnswer, Target};
 use tokio::sync::oneshot;

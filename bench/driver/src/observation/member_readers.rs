@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use batchkv_client::connect::ConnectOptions;
+use batchkv_client::internal::connect::ConnectOptions;
 use batchkv_report::history::history_row::{HistoryRow, RowOperation, Section, Status};
 use batchkv_report::history::member_reads::{MemberFigures, MemberReads};
 use batchkv_workload::{Kind, Stamp};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use batchkv_client::Credentials;
-use batchkv_client::connect::{ConnectOptions, Greeting, greet, greet_over_pipe};
-use batchkv_client::connection::Connection;
-use batchkv_client::pipelined_request::NoRequest;
+use batchkv_client::internal::connect::{ConnectOptions, Greeting, greet, greet_over_pipe};
+use batchkv_client::internal::connection::Connection;
+use batchkv_client::internal::pipelined_request::NoRequest;
 use batchkv_protocol::DetailedStatus;
 use batchkv_protocol::control::{FEATURE_STATUS, FEATURE_THREAD_TIMES, THREAD_TIMES_SETTING};
 use batchkv_report::measurement::clock_offset::{Offset, READINGS};
@@ -85,7 +85,7 @@ pub(super) async fn open(
             address,
             &ConnectOptions {
                 thread_times: true,
-                ..options
+                ..options.clone()
             },
         )
         .await

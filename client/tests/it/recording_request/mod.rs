@@ -1,12 +1,12 @@
 //! A request that records the calls to it, and helpers for the bytes between a session and a server.
 
 use batchkv_client::error::{AnswerError, ConnectionError, Loss};
-use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
-use batchkv_client::pipelined_request::{LostRequest, PipelinedRequest};
+use batchkv_client::internal::operation_kind::{AnswerMismatch, OperationKind};
+use batchkv_client::internal::pipelined_request::{LostRequest, PipelinedRequest};
+use batchkv_client::internal::session::Session;
 use batchkv_client::protocol::{
     Answer, AnswerWriter, Control, Position, ReceiveBuffer, RequestWriter, SendBuffer,
 };
-use batchkv_client::session::Session;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;

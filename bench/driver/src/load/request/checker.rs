@@ -12,7 +12,7 @@ use std::mem;
 use std::rc::Rc;
 use std::time::Instant;
 
-use batchkv_client::operation_kind::{AnswerMismatch, OperationKind};
+use batchkv_client::internal::operation_kind::{AnswerMismatch, OperationKind};
 use batchkv_cpu::with_best_instructions;
 use batchkv_protocol::{Answer, AnswerFrame, Refusal};
 use batchkv_report::history::history_row::RowOperation;

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use batchkv_client::cluster::PartitionGroup;
-use batchkv_client::cluster::partition_group::{GroupRequirements, Sending};
-use batchkv_client::operation_kind::OperationKind;
-use batchkv_client::pipelined_request::LostRequest;
+use batchkv_client::internal::cluster::PartitionGroup;
+use batchkv_client::internal::cluster::partition_group::{GroupRequirements, Sending};
+use batchkv_client::internal::operation_kind::OperationKind;
+use batchkv_client::internal::pipelined_request::LostRequest;
 use batchkv_protocol::{Ack, Answer};
 use batchkv_report::measurement::cluster::Trouble;
 

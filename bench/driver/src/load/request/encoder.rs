@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Instant;
 
-use batchkv_client::operation_kind::OperationKind;
+use batchkv_client::internal::operation_kind::OperationKind;
 use batchkv_cpu::with_best_instructions;
 use batchkv_protocol::RequestWriter;
 use batchkv_protocol::record::{Update, When};

@@ -4,7 +4,7 @@
 //! the window. A conflict is counted and not retried: of thousands of attempts on a hot key, only one per round trip can succeed.
 //! With `--cache`, plain puts follow the misses in the same way.
 
-use batchkv_client::operation_kind::AnswerMismatch;
+use batchkv_client::internal::operation_kind::AnswerMismatch;
 use batchkv_protocol::Answer;
 use batchkv_protocol::record::{UpdateAnswer, UpdateStatus, parse_number};
 use batchkv_workload::Stamp;
