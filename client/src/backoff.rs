@@ -49,14 +49,14 @@ impl Backoff {
 
     /// A pause of at least half of that.
     #[must_use]
-    pub fn drawn(&self) -> Duration {
+    pub(crate) fn drawn(&self) -> Duration {
         let [byte, ..] = random_id();
         self.longest()
             .mul_f64(0.5 + f64::from(byte) / f64::from(u8::MAX) / 2.0)
     }
 
     /// Lets the next pause be longer.
-    pub fn grow(&mut self) {
+    pub(crate) fn grow(&mut self) {
         self.retries = self.retries.saturating_add(1);
     }
 

@@ -24,6 +24,17 @@
 //! - [`stats`], [`config`] and `cpu_time`: counters, settings and a stopwatch.
 //!
 //! The folder `program` has the binary `batchkv-server`: flags, output and metrics.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
+
+#![cfg_attr(
+    not(all(feature = "cluster", feature = "gateway", feature = "resp")),
+    allow(
+        dead_code,
+        unreachable_pub,
+        reason = "the optional parts use these items"
+    )
+)]
 
 pub mod budget;
 pub mod config;

@@ -1,11 +1,11 @@
 //! What programs use: the client, batches, single operations and their outcomes.
 
-pub mod answers;
-pub mod batch;
-pub mod client;
+pub(crate) mod answers;
+pub(crate) mod batch;
+pub(crate) mod client;
 pub(crate) mod client_builder;
 pub mod key_pages;
-pub mod operation_error;
+pub(crate) mod operation_error;
 pub(crate) mod operation_queue;
 pub(crate) mod operation_queues;
 pub(crate) mod options;

@@ -9,7 +9,7 @@ use batchkv_protocol::Sequence;
 use std::collections::BTreeSet;
 
 /// How far a number may be above the floor. Partitions refuse none for less.
-pub const NUMBERS_AHEAD_MAX: u64 = 1024;
+pub(crate) const NUMBERS_AHEAD_MAX: u64 = 1024;
 
 /// A client session in one partition.
 ///
@@ -41,7 +41,7 @@ impl ClientSession {
 
     /// The name that the partition gave it.
     #[must_use]
-    pub fn name(&self) -> u64 {
+    pub(crate) fn name(&self) -> u64 {
         self.name
     }
 

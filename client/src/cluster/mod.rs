@@ -30,7 +30,6 @@ pub mod waves;
 
 pub(crate) use exactly_once::ExactlyOnce;
 pub use group_sender::GroupSender;
-pub use group_sender::request::GroupRequest;
 pub(crate) use outbox::Caller;
 pub use partition_group::PartitionGroup;
 

@@ -35,7 +35,7 @@ pub enum RetryDecision {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RetryPolicy {
     /// Whether an earlier sending may have taken effect, or may still do so.
-    pub may_be_applied: bool,
+    pub(crate) may_be_applied: bool,
 }
 
 impl RetryPolicy {
@@ -65,7 +65,7 @@ impl RetryPolicy {
     }
 
     /// What an operation's answer means for its group.
-    pub fn decide(&mut self, answer: &Answer<'_>) -> RetryDecision {
+    pub(crate) fn decide(&mut self, answer: &Answer<'_>) -> RetryDecision {
         match *answer {
             Answer::WrongOwner(known) => RetryDecision::Again(Some(known)),
             Answer::Refused(reason) => self.refused(reason).unwrap_or(RetryDecision::Done),

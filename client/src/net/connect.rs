@@ -127,7 +127,7 @@ impl Greeting {
 
     /// Whether the server pushes maps. The owners of partitions may then change.
     #[must_use]
-    pub fn pushes_maps(&self) -> bool {
+    pub(crate) fn pushes_maps(&self) -> bool {
         self.hello.features & FEATURE_MAP != 0
     }
 

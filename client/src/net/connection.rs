@@ -178,7 +178,7 @@ impl<X: PipelinedRequest> Connection<X> {
     }
 
     /// Aborts the connection now; unanswered requests end as lost. Use it if the caller knows a better server for them.
-    pub fn abandon(&self) {
+    pub(crate) fn abandon(&self) {
         let mut state = self.shared.state();
         if state.end.is_none() {
             state.stop = CloseMode::Abandoned;

@@ -168,7 +168,7 @@ impl<X: PipelinedRequest> ConnectionPool<X> {
     }
 
     /// A connection to any server that is up. Different turns are spread over all servers.
-    pub fn any_standing(&self, turn: usize) -> Option<Arc<Connection<X>>> {
+    pub(crate) fn any_standing(&self, turn: usize) -> Option<Arc<Connection<X>>> {
         let lines: Vec<_> = self.lines().values().cloned().collect();
         let at = |offset: usize| &lines[(turn + offset) % lines.len()];
         (0..lines.len()).find_map(|offset| at(offset).standing(turn / lines.len()))

@@ -8,5 +8,5 @@ pub mod io_task;
 pub(crate) mod server_connections;
 #[cfg_attr(feature = "simulation", path = "system_simulation.rs")]
 pub(crate) mod system;
-pub mod system_limits;
+pub(crate) mod system_limits;
 mod transport;

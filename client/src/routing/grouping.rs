@@ -4,38 +4,18 @@ use std::ops::Range;
 
 /// Sorts operations by class, for example by partition. Operations of one class keep their order, and so do operations on
 /// the same key.
-///
-/// ```
-/// let mut grouping = batchkv_client::internal::grouping::Grouping::default();
-/// assert_eq!(grouping.sort(&[2u16, 0, 2, 1], 3), [1, 3, 0, 2]);
-/// assert_eq!(grouping.range(2), 2..4);
-/// ```
 #[derive(Debug, Clone, Default)]
 pub struct Grouping {
-    /// The end of each class in `order`.
+    /// The end of each class in the sorted order.
     ends: Vec<u32>,
-    order: Vec<u32>,
 }
 
 impl Grouping {
-    /// The operations' indices, sorted by class. `classes[i]` is the class of operation i and must be below `class_count`.
+    /// Puts `items`, one per operation, into `arranged`, sorted by class. `classes[i]` is the class of operation i.
     /// The time is proportional to operations plus classes. Sorting allocates nothing if an earlier sort was as large.
     ///
     /// # Panics
     /// When a class is not below `class_count`, or there are more than `u32::MAX` operations.
-    pub fn sort<C: Copy + Into<u32>>(&mut self, classes: &[C], class_count: usize) -> &[u32] {
-        let mut order = std::mem::take(&mut self.order);
-        self.count(classes, class_count);
-        order.resize(classes.len(), 0);
-        self.place(classes, |index| index as u32, &mut order);
-        self.order = order;
-        &self.order
-    }
-
-    /// Puts `items`, one per operation, into `arranged` in the order of [`sort`](Self::sort), faster than by their indices.
-    ///
-    /// # Panics
-    /// As [`sort`](Self::sort).
     pub fn arrange<C: Copy + Into<u32>, T: Copy>(
         &mut self,
         classes: &[C],
@@ -49,7 +29,7 @@ impl Grouping {
         self.place(classes, |index| items[index], arranged);
     }
 
-    /// Collects the `item` of each operation's index in the order of [`sort`](Self::sort), without an unsorted copy.
+    /// Collects the `item` of each operation's index in the order of [`arrange`](Self::arrange), without an unsorted copy.
     #[inline]
     pub(crate) fn collect<C: Copy + Into<u32>, T: Copy + Default>(
         &mut self,
@@ -96,12 +76,6 @@ impl Grouping {
         }
     }
 
-    /// The order that [`sort`](Self::sort) made.
-    #[must_use]
-    pub fn order(&self) -> &[u32] {
-        &self.order
-    }
-
     /// The range of the operations of `class` in the order.
     ///
     /// # Panics
@@ -127,16 +101,15 @@ mod tests {
             for classes in sorts {
                 let mut expected: Vec<u32> = (0..classes.len() as u32).collect();
                 expected.sort_by_key(|&index| classes[index as usize]);
-                prop_assert_eq!(grouping.sort(&classes, 16), &expected[..]);
                 let (indices, mut arranged) = (0..classes.len() as u32, Vec::new());
                 grouping.arrange(&classes, 16, &indices.collect::<Vec<_>>(), &mut arranged);
-                prop_assert_eq!(arranged, expected);
+                prop_assert_eq!(&arranged, &expected);
                 for class in 0..16 {
                     let range = grouping.range(class as usize);
-                    let members = &grouping.order()[range];
-                    prop_assert!(members.iter().all(|&index| classes[index as usize] == class));
+                    let indices = &arranged[range];
+                    prop_assert!(indices.iter().all(|&index| classes[index as usize] == class));
                     let count = classes.iter().filter(|&&other| other == class).count();
-                    prop_assert_eq!(members.len(), count);
+                    prop_assert_eq!(indices.len(), count);
                 }
             }
         }

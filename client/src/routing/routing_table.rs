@@ -69,7 +69,7 @@ impl RoutingTable {
 
     /// Updates the table from a map that server `from` pushed. Version numbers of different servers cannot be compared. Each
     /// connection gets the server's newest map last, so the last map from a server replaces its earlier ones.
-    pub fn learn(&self, from: u32, map: &MapFrame) {
+    pub(crate) fn learn(&self, from: u32, map: &MapFrame) {
         let servers = map.servers.iter();
         let addresses = servers.map(|server| (server.id, server.address.clone()));
         let told = AddressList {
@@ -154,12 +154,12 @@ impl RoutingTable {
 
     /// The number of updates so far. Read it before the data that an update may change.
     #[must_use]
-    pub fn generation(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         *self.generation.borrow()
     }
 
     /// Waits until the number of updates is above `generation`.
-    pub async fn changed_since(&self, generation: u64) {
+    pub(crate) async fn changed_since(&self, generation: u64) {
         // The sender lives as long as `self`.
         let _ = self
             .generation

@@ -115,7 +115,7 @@ fn answer_name(answer: &Answer<'_>) -> &'static str {
 #[error("a {asked} was answered with {answer}")]
 pub struct AnswerMismatch {
     /// The operation, as text for messages.
-    pub asked: &'static str,
+    pub(crate) asked: &'static str,
     /// The answer, as text for messages.
     pub answer: &'static str,
 }

@@ -157,7 +157,7 @@ impl<X: PipelinedRequest> Session<X> {
     }
 
     /// The maps that the server has pushed since the last call.
-    pub fn take_maps(&mut self) -> Vec<MapFrame> {
+    pub(crate) fn take_maps(&mut self) -> Vec<MapFrame> {
         std::mem::take(&mut self.maps)
     }
 
@@ -183,7 +183,7 @@ impl<X: PipelinedRequest> Session<X> {
     }
 
     /// As [`take_status`](Self::take_status), with what else the server told.
-    pub fn take_detailed_status(&mut self) -> Option<DetailedStatus> {
+    pub(crate) fn take_detailed_status(&mut self) -> Option<DetailedStatus> {
         self.questions.take_status()
     }
 

@@ -13,6 +13,8 @@
 //! failure          a failure as data, for the launcher
 //! ```
 //! Start at [`parse_with_config`]. Apart from those of `credentials`, the crate knows no flag of any program.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 mod completions;
 mod config_file;
@@ -36,13 +38,13 @@ use clap::error::ErrorKind;
 use clap::{CommandFactory, Error, FromArgMatches};
 
 /// A program's command line with the subcommands `completions` and `man`.
-pub fn command<Args: CommandFactory>() -> clap::Command {
+pub(crate) fn command<Args: CommandFactory>() -> clap::Command {
     home::extend(completions::extend(Args::command()))
 }
 
 /// As [`command`], with `--config FILE`. If a flag is given twice, the last one counts, because scripts append flags to their
 /// own.
-pub fn command_with_config<Args: CommandFactory>() -> clap::Command {
+pub(crate) fn command_with_config<Args: CommandFactory>() -> clap::Command {
     config_file::extend(command::<Args>())
 }
 

@@ -122,7 +122,7 @@ pub fn kind(body: &[u8]) -> Result<Kind, Malformed> {
 /// # Errors
 /// When the length is zero or makes the frame longer than [`FRAME_BYTES_MAX`].
 #[inline]
-pub fn frame_bytes(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
+pub(crate) fn frame_bytes(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     let Some((prefix, _)) = bytes.split_first_chunk::<LENGTH_BYTES>() else {
         return Ok(None);
     };

@@ -127,7 +127,7 @@ impl GroupOptions {
 
     /// The group's flags.
     #[must_use]
-    pub fn flags(&self) -> u8 {
+    pub(crate) fn flags(&self) -> u8 {
         let ack = match self.ack {
             Ack::Quorum => 0,
             Ack::All => ALL,

@@ -7,7 +7,7 @@ use crate::operator::{
 /// Wanted number of voters of the directory, in a cluster with at least this many servers.
 const DIRECTORY_VOTERS_MIN: usize = 3;
 /// Number of log entries that a member may lack and still count as up to date. So many are in flight under load.
-pub const BEHIND_ENTRIES: u64 = 1000;
+pub(crate) const BEHIND_ENTRIES: u64 = 1000;
 /// A server counts as silent when it gave no sign of life for this long, in milliseconds.
 pub const SILENT_MILLIS: u64 = 1000;
 

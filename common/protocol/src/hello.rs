@@ -115,13 +115,13 @@ pub struct PeerHello {
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct OperatorHello {
     /// [`MAGIC`].
-    pub magic: [u8; 4],
+    pub(crate) magic: [u8; 4],
     /// Lowest version that the operator's program supports.
-    pub version_min: u16,
+    pub(crate) version_min: u16,
     /// Highest version that it supports.
-    pub version_max: u16,
+    pub(crate) version_max: u16,
     /// Feature bits that it offers.
-    pub features: u64,
+    pub(crate) features: u64,
 }
 
 /// A user's token, as in its frame.

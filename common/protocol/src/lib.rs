@@ -21,6 +21,8 @@
 //!
 //! The body of each frame is one value in the format of bincode 2's `standard()` configuration. The tests compare it with
 //! the bytes that bincode writes.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 #![forbid(unsafe_code)]
 
@@ -61,9 +63,7 @@ pub use control::{
 };
 pub use frame::Malformed;
 pub use group_options::{Ack, GroupOptions, Sequence};
-pub use hello::{
-    ClientHello, Hello, Login, OperatorHello, PeerHello, Role, ServerHello, ServerLimits,
-};
+pub use hello::{ClientHello, Hello, Login, Role, ServerHello, ServerLimits};
 pub use join::{JoinAnswer, JoinRequest};
 pub use key::Key;
 pub use key_placement::key_placement;

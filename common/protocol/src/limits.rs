@@ -13,7 +13,7 @@ pub const VERSION_BYTES: usize = size_of::<u64>();
 pub const VERSIONED_VALUE_BYTES_MAX: usize = VALUE_BYTES_MAX + VERSION_BYTES;
 
 /// Longest update, listing, or answer to one of them, in bytes: the longest value and the fields before it.
-pub const UPDATE_BYTES_MAX: usize = VALUE_BYTES_MAX + 32;
+pub(crate) const UPDATE_BYTES_MAX: usize = VALUE_BYTES_MAX + 32;
 
 /// Longest value of a counter, in bytes.
 pub const NUMBER_BYTES_MAX: usize = "-9223372036854775808".len();
@@ -43,7 +43,7 @@ pub const OPERATIONS_PER_REQUEST_MAX: usize = 1 << 16;
 /// Most groups in one request, over all its frames: one per operation.
 pub const GROUPS_PER_REQUEST_MAX: usize = OPERATIONS_PER_REQUEST_MAX;
 /// Length of the bytes that replace the operations in a group that opens a session. No operation is shorter.
-pub const OPENING_BYTES: usize = 3;
+pub(crate) const OPENING_BYTES: usize = 3;
 /// Most operations in one group, and most answers in one piece of a group. Their counts have 16 bits.
 pub const OPERATIONS_PER_GROUP_MAX: usize = u16::MAX as usize;
 /// Most records that a scan can ask for.

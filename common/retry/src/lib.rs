@@ -1,6 +1,8 @@
 //! Repeated and concurrent attempts, for the client library and for the members of a cluster.
 //!
 //! The crate draws no random numbers and uses only tokio's clock, so a seed reproduces a simulation that uses it.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 #![forbid(unsafe_code)]
 

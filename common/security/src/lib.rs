@@ -9,6 +9,8 @@
 //! - [`AccessControl`] is the one place where a server lets a connection in, whatever its protocol.
 //! - [`text_file`] is the one reader of files that people save.
 //! - Only the module `tls` knows rustls. `no_tls.rs` replaces it in a program that was built without the feature `tls`.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 #![forbid(unsafe_code)]
 // The types of `no_tls.rs` have no values, so what would use them is never reached.
@@ -30,7 +32,7 @@ pub use access::{AccessControl, LoginFailed, PeerAccess, Rejected, part};
 pub use blocking::BlockingStream;
 pub use credentials::{CredentialFiles, Credentials};
 pub use file_error::FileError;
-pub use limits::{FAILED_LOGIN_TIME, HANDSHAKE_TIME_MAX, RELOAD_TIME, TOKEN_BYTES_MAX};
+pub use limits::{FAILED_LOGIN_TIME, HANDSHAKE_TIME_MAX};
 pub use rights::Rights;
 pub use server_settings::{ListenerKind, PeerSettings, ServerFiles};
 pub use stream::SecureStream;

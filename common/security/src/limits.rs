@@ -11,9 +11,9 @@ pub(crate) const SESSION_BYTES: usize = 32 << 10;
 /// Time that a peer waits for the answer to a wrong token.
 pub const FAILED_LOGIN_TIME: Duration = Duration::from_secs(1);
 /// Time between two readings of a server's files.
-pub const RELOAD_TIME: Duration = Duration::from_secs(10);
+pub(crate) const RELOAD_TIME: Duration = Duration::from_secs(10);
 /// Longest token, in bytes.
-pub const TOKEN_BYTES_MAX: usize = 256;
+pub(crate) const TOKEN_BYTES_MAX: usize = 256;
 /// Time and bytes that a refused peer gets to read the reason; its input is discarded.
 pub(crate) const FAREWELL_TIME: Duration = Duration::from_secs(1);
 pub(crate) const FAREWELL_BYTES_MAX: usize = 64 << 10;

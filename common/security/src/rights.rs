@@ -31,7 +31,7 @@ impl Rights {
     /// Requests of operators and joining servers.
     pub const ADMIN: Self = Self(4);
     /// Only the metrics, which every other role may read as well.
-    pub const METRICS: Self = Self(8);
+    pub(crate) const METRICS: Self = Self(8);
     /// Everything.
     pub const ALL: Self = Self(7);
 

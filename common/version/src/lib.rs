@@ -1,6 +1,8 @@
 //! The version and the commit that all programs of batchkv show.
 //!
 //! Only the crates of programs depend on this one, because each commit compiles its dependants again.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 #![forbid(unsafe_code)]
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]

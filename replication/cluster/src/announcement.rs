@@ -28,11 +28,11 @@ pub(crate) const LOG_IS_FULL: u64 = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Announcement {
     /// A bit for each feature that the sender has.
-    pub features: u64,
+    pub(crate) features: u64,
     /// `None` if its memory has no limit.
-    pub memory: Option<MemoryRoom>,
+    pub(crate) memory: Option<MemoryRoom>,
     /// Its wall clock, in nanoseconds since 1970; `None` if the message ends before it.
-    pub unix_nanos: Option<u64>,
+    pub(crate) unix_nanos: Option<u64>,
 }
 
 /// A server's memory for records.

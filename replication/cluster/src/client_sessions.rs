@@ -148,12 +148,6 @@ impl ClientSessions {
         releases
     }
 
-    /// Log time, in milliseconds.
-    #[must_use]
-    pub fn now_millis(&self) -> u64 {
-        self.now_millis
-    }
-
     /// Number of sessions.
     #[must_use]
     pub fn len(&self) -> usize {

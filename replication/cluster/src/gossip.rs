@@ -211,7 +211,7 @@ pub(crate) fn is_alone(status: &Status) -> bool {
 impl MemberProgress {
     /// Whether its lag is small enough to vote or lead.
     #[must_use]
-    pub fn is_caught_up(&self) -> bool {
+    pub(crate) fn is_caught_up(&self) -> bool {
         self.behind
             .is_some_and(|behind| behind <= CAUGHT_UP_ENTRIES)
     }

@@ -10,7 +10,7 @@ use batchkv_protocol::limits::EPOCH_MAX;
 pub use batchkv_protocol::record::unused_versions;
 
 /// Maximum number of incarnations of a partition, including the first.
-pub const INCARNATIONS_MAX: u64 = 1 << 14;
+pub(crate) const INCARNATIONS_MAX: u64 = 1 << 14;
 
 /// Bits of an epoch that hold the term; the incarnation is in the bits above.
 pub(crate) const TERM_BITS: u32 = 40;
@@ -36,13 +36,13 @@ const _: () = {
 
 /// The number of the Raft group of one incarnation of a partition.
 #[must_use]
-pub fn group(partition: u32, incarnation: u64) -> u32 {
+pub(crate) fn group(partition: u32, incarnation: u64) -> u32 {
     (incarnation as u32) << PARTITION_BITS | partition
 }
 
 /// The partition and the incarnation of a [`group`] number.
 #[must_use]
-pub fn of_group(group: u32) -> (u32, u64) {
+pub(crate) fn of_group(group: u32) -> (u32, u64) {
     let partition = group & (PARTITIONS_MAX - 1);
     (partition, u64::from(group >> PARTITION_BITS))
 }
@@ -55,14 +55,14 @@ pub fn directory(incarnation: u64) -> u32 {
 
 /// The directory's incarnation for this [group](directory) number; `None` for a partition's group.
 #[must_use]
-pub fn of_directory(group: u32) -> Option<u64> {
+pub(crate) fn of_directory(group: u32) -> Option<u64> {
     let incarnation = u64::from(u32::MAX - group);
     (incarnation < INCARNATIONS_MAX).then_some(incarnation)
 }
 
 /// The lowest index before the first log entry of an incarnation.
 #[must_use]
-pub fn before_entries(incarnation: u64) -> u64 {
+pub(crate) fn before_entries(incarnation: u64) -> u64 {
     incarnation << ENTRY_BITS
 }
 

@@ -22,6 +22,8 @@
 //!
 //! Almost all of it is plain synchronous code on bytes and values. Only [`state_machines`], which consensus calls, and
 //! the outer layer of [`node`] use threads. [`limits`] has every bound.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 #![forbid(unsafe_code)]
 
@@ -55,4 +57,4 @@ pub use directory::Directory;
 pub use outcome::{GroupRefusal, WriteOutcome, WriteOutcomes};
 pub use proposal::{Proposal, Write, WriteSet};
 pub use replica::{ProposalAnswer, Replica};
-pub use replica_reader::{ReplicaReader, TimedReader};
+pub use replica_reader::ReplicaReader;

@@ -38,7 +38,7 @@ pub const CHUNK_BYTES: usize = batchkv_consensus::limits::CHUNK_BYTES;
 pub const SNAPSHOT_BYTES_MAX: usize = 64 << 20;
 /// Maximum size of the session table in a snapshot, in bytes. This is twice the memory limit of the table, which the
 /// last accepted group may exceed.
-pub const STORED_SESSIONS_BYTES_MAX: usize = batchkv_protocol::snapshot::TABLE_BYTES_MAX;
+pub(crate) const STORED_SESSIONS_BYTES_MAX: usize = batchkv_protocol::snapshot::TABLE_BYTES_MAX;
 
 /// The memory that the logs of a member share, beside `max_bytes` for records.
 pub(crate) fn log_pool_bytes(max_bytes: u64) -> usize {

@@ -37,6 +37,8 @@
 //!
 //! Start reading with `state_machine` (the replicated state), `proposal_batcher` (which proposals share an entry) and `group`
 //! (the tasks around openraft). [`transport`] has two networks: TCP and memory. [`limits`] has every bound.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 #![forbid(unsafe_code)]
 
@@ -87,7 +89,7 @@ pub use group::{GroupHandle, LeaderCheck, MemberStatus, Role, Status};
 pub use journal::{DiskState, RecoveredJournal, Restore, restore};
 pub use node::Node;
 pub use node_groups::ForcedGroup;
-pub use poll::{ReadPoint, ReadPoller};
+pub use poll::ReadPoller;
 pub use snapshot_throttle::{SnapshotFailure, SnapshotRules};
 pub use state_machine::{CommittedEntry, Proposal, SnapshotImport, SnapshotStream, StateMachine};
 pub use wire::Malformed;

@@ -8,6 +8,8 @@
 //!
 //! A thread has one simulated world at a time. [`begin`] creates it from a seed, and all its randomness comes from that seed.
 //! Time is tokio's paused clock. [`mutant`] has deliberate faults that tests must detect.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 #![forbid(unsafe_code)]
 

@@ -8,7 +8,7 @@ use std::env;
 use std::sync::OnceLock;
 
 /// The environment variable that names the fault of a process, spelled like the variant of [`Mutant`].
-pub const VARIABLE: &str = "BATCHKV_MUTANT";
+pub(crate) const VARIABLE: &str = "BATCHKV_MUTANT";
 
 /// The faults that a real process can have. A real cluster manages its membership and node ids itself.
 const OF_PROCESSES: [Mutant; 8] = [

@@ -166,7 +166,6 @@ fn pipes(address: SocketAddr) -> Vec<[Shared; 2]> {
 /// Accepts connections to an address.
 #[derive(Debug)]
 pub struct Listener {
-    address: SocketAddr,
     arriving: mpsc::UnboundedReceiver<Stream>,
 }
 
@@ -176,13 +175,7 @@ impl Listener {
     pub fn bind(address: SocketAddr) -> Self {
         let (sender, arriving) = mpsc::unbounded_channel();
         NET.with_borrow_mut(|net| net.listeners.insert(address, sender));
-        Self { address, arriving }
-    }
-
-    /// Returns the address at which it listens.
-    #[must_use]
-    pub fn address(&self) -> SocketAddr {
-        self.address
+        Self { arriving }
     }
 
     /// Returns the next connection; `None` after the process was killed.

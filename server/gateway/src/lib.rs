@@ -7,6 +7,8 @@
 //!
 //! Start at [`Gateway::serve`]. The server accepts and admits each connection, and gives it a thread and a share of memory.
 //! Public futures are boxed, so that hyper and tonic are compiled in this crate only.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 #![forbid(unsafe_code)]
 
@@ -22,6 +24,6 @@ mod rights;
 mod store;
 
 pub use connections::{Gateway, Protocol, refuse};
-pub use memory::{MemoryShare, SHORT_BYTES_MAX};
+pub use memory::SHORT_BYTES_MAX;
 pub use metered_stream::ReadMeter;
-pub use store::{Backend, RequestTurn, RequestTurnFactory, SendFuture};
+pub use store::{Backend, RequestTurn, RequestTurnFactory};

@@ -22,7 +22,7 @@ const PROGRESS_BYTES_MIN: u64 = 4 << 10;
 const PROGRESS_POLL_TIME: Duration = Duration::from_millis(500);
 
 /// Tells the server the bytes of a connection's requests and responses. Returns `false` if they grew beyond its share.
-pub type MemoryShare = Box<dyn FnMut(usize) -> bool + Send>;
+pub(crate) type MemoryShare = Box<dyn FnMut(usize) -> bool + Send>;
 
 /// The bytes of a connection's requests and responses.
 pub(crate) struct ConnectionMemory {

@@ -18,7 +18,7 @@ const FIRST_STEP: usize = 64;
 const _: () = assert!(UNANSWERED_MAX * VALUE_BYTES_MAX <= 1 << 30);
 
 /// A boxed future that any thread can poll.
-pub type SendFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) type SendFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// What the gateway needs of its server. The gateway checks its clients' rights.
 pub trait Backend: Send + Sync {

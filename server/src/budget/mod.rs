@@ -40,8 +40,6 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
 use tokio::sync::Notify;
 
-#[cfg(feature = "dispatch")]
-pub use crate::budget::shared_turn::SharedTurn;
 use crate::budget::socket_buffer::SocketBufferPool;
 use crate::budget::turns::TurnQueues;
 
@@ -159,7 +157,7 @@ impl Budget {
 
     /// Bytes of pending groups and of answers to them.
     #[must_use]
-    pub fn pending_bytes(&self) -> u64 {
+    pub(crate) fn pending_bytes(&self) -> u64 {
         self.pending_bytes.load(Ordering::Relaxed)
     }
 

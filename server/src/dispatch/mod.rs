@@ -32,7 +32,7 @@ use batchkv_security::AccessControl;
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
 use self::forwarder::Forwarder;
-pub use self::pipeline::{Drained, Pipeline};
+pub(crate) use self::pipeline::{Drained, Pipeline};
 use self::store_figures::Census;
 use self::value_budget::ValueBudget;
 use crate::budget::answer_limit::AnswerLimit;
@@ -48,7 +48,7 @@ use crate::executor::{SendFuture, clock};
 const TURN_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
 
 /// Tells whether a key is meant.
-pub type KeyChoice<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
+pub(crate) type KeyChoice<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
 
 /// A store without type parameters, for protocols that await whole batches.
 pub trait Store: Send + Sync {
@@ -209,10 +209,10 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
             if next < end {
                 window.clear();
                 window.extend((next..end).map(|at| self.place(batch, at)));
-                next += pipeline.submit_by(X::apply_for_batch, &window, &mut sink);
+                next += pipeline.submit(X::apply_for_batch, &window, &mut sink);
             }
             if next < end || next == batch.len() {
-                while pipeline.drain_by(X::apply_for_batch, &mut sink) == Drained::Waiting {
+                while pipeline.drain(X::apply_for_batch, &mut sink) == Drained::Waiting {
                     pipeline.ready().await;
                     // While memory is free, fetched values are kept without a turn. Otherwise they would be fetched twice.
                     if let AnswerMemory::Turn(turn) = &memory {

@@ -13,8 +13,7 @@ use super::Dispatcher;
 use super::plan::{self, MissingAnswer, Source};
 use super::value_budget::AwaitedValues;
 use crate::budget::answer_limit::AnswerLimit;
-use crate::dispatch::batch_executor::{BatchExecutor, UngroupedWindow, apply_window};
-use crate::executor::Executor;
+use crate::dispatch::batch_executor::{BatchExecutor, UngroupedWindow};
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
 /// A member takes no further window into a batch with this many bytes.
@@ -34,7 +33,7 @@ const VALUES_MAX: usize = 512;
 
 /// Why [`Pipeline::drain`] has returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Drained {
+pub(crate) enum Drained {
     /// All submitted operations are answered.
     All,
     /// The receiver has no room for the next answer.
@@ -46,7 +45,7 @@ pub enum Drained {
 /// Takes operations, and passes their answers on in the same order, each with the position that its caller gave it.
 ///
 /// The caller submits what it has, and then drains. It sends the answers only as [`Executor::commit_wait`] allows.
-pub struct Pipeline<X: ?Sized> {
+pub(crate) struct Pipeline<X: ?Sized> {
     dispatcher: Arc<Dispatcher<X>>,
     counters: Counters,
     queue: Queue,
@@ -101,27 +100,10 @@ struct Response {
 /// Executes a window with the executor `X`, and passes the answers to `A`.
 type Apply<X, A> = fn(&X, UngroupedWindow<'_>, &mut A) -> usize;
 
-impl<X: Executor> Pipeline<X> {
-    /// Takes operations from the start of one window, and returns their number. It may answer them at once. If it leaves some, the
-    /// caller drains the pipeline and makes room in `answers`. Keys and values must keep the limits.
-    pub fn submit(
-        &mut self,
-        window: &[WindowOperation<'_>],
-        answers: &mut impl AnswerSink,
-    ) -> usize {
-        self.submit_by(apply_window, window, answers)
-    }
-
-    /// Starts the submitted operations, and passes on the answers that have come.
-    pub fn drain(&mut self, answers: &mut impl AnswerSink) -> Drained {
-        self.drain_by(apply_window, answers)
-    }
-}
-
 impl<X: BatchExecutor + ?Sized> Pipeline<X> {
     /// An empty pipeline.
     #[must_use]
-    pub fn new(dispatcher: Arc<Dispatcher<X>>) -> Self {
+    pub(crate) fn new(dispatcher: Arc<Dispatcher<X>>) -> Self {
         Self {
             dispatcher,
             counters: Counters::default(),
@@ -132,9 +114,10 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
         }
     }
 
-    /// [`submit`](Self::submit) for an executor that may be a trait object.
+    /// Takes operations from the start of one window, and returns their number. It may answer them at once. If it leaves some, the
+    /// caller drains the pipeline and frees space in `answers`. Keys and values must keep the limits.
     #[inline]
-    pub(crate) fn submit_by<A>(
+    pub(crate) fn submit<A>(
         &mut self,
         apply: Apply<X, A>,
         window: &[WindowOperation<'_>],
@@ -162,16 +145,12 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
     /// Whether all submitted operations are answered.
     #[inline]
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.queue.places.is_empty()
     }
 
-    /// [`drain`](Self::drain) for an executor that may be a trait object.
-    pub(crate) fn drain_by<A: AnswerSink>(
-        &mut self,
-        apply: Apply<X, A>,
-        answers: &mut A,
-    ) -> Drained {
+    /// Starts the submitted operations, and passes on the answers that have come.
+    pub(crate) fn drain<A: AnswerSink>(&mut self, apply: Apply<X, A>, answers: &mut A) -> Drained {
         while !self.is_empty() {
             if self.queue.unsent.is_some() && !self.send() {
                 return Drained::Full;
@@ -228,20 +207,20 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
     }
 
     /// Ready when [`drain`](Self::drain) may have more to do.
-    pub fn ready(&self) -> impl Future<Output = ()> + use<X> {
+    pub(crate) fn ready(&self) -> impl Future<Output = ()> + use<X> {
         let inbox = Arc::clone(&self.inbox);
         async move { inbox.notify.notified().await }
     }
 
     /// The operations that this server has answered itself. Leaders count the others.
     #[must_use]
-    pub fn counters(&self) -> Counters {
+    pub(crate) fn counters(&self) -> Counters {
         self.counters
     }
 
     /// The memory of unanswered operations.
     #[must_use]
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         let queue = &self.queue;
         let value_bytes = queue.forwarded.value_bytes() + queue.fetched.value_bytes();
         queue.bytes() + queue.copied_bytes + value_bytes

@@ -94,7 +94,7 @@ fn count_keys(
 impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
     /// The records, as far as this server knows them without waiting.
     #[must_use]
-    pub fn known_keyspace(&self) -> Option<Keyspace> {
+    pub(crate) fn known_keyspace(&self) -> Option<Keyspace> {
         if let Some(member) = self.executor.member() {
             return member.keyspace(&ConfirmedReplicas::default());
         }
@@ -110,7 +110,7 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
     }
 
     /// The records after all acknowledged writes, if a short wait brings them. Otherwise the known ones.
-    pub async fn keyspace(self: &Arc<Self>) -> Option<Keyspace> {
+    pub(crate) async fn keyspace(self: &Arc<Self>) -> Option<Keyspace> {
         let partitions = self.partitioning.partitions();
         if let Some(member) = self.executor.member() {
             let confirmed = timeout(COUNT_WAIT, self.executor.confirm((0..partitions).collect()));
@@ -132,7 +132,7 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
 
     /// The expired records that were freed so far.
     #[must_use]
-    pub fn expired(&self) -> Option<u64> {
+    pub(crate) fn expired(&self) -> Option<u64> {
         if let Some(member) = self.executor.member() {
             return member.expired();
         }
@@ -143,7 +143,7 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
 
     /// The evicted records so far.
     #[must_use]
-    pub fn evicted(&self) -> Option<u64> {
+    pub(crate) fn evicted(&self) -> Option<u64> {
         if let Some(member) = self.executor.member() {
             return member.evicted();
         }

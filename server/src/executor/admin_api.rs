@@ -6,7 +6,7 @@
 use batchkv_protocol::{ClusterStatus, Control, Role};
 
 /// Takes the answer to a request, on any thread.
-pub type AdminReply = Box<dyn FnOnce(Control) + Send>;
+pub(crate) type AdminReply = Box<dyn FnOnce(Control) + Send>;
 
 /// Answers requests of joining servers and operators.
 pub trait AdminApi: Send + Sync {

@@ -20,7 +20,7 @@ impl ConfirmedReplicas {
     /// The partition's slot, if its replica may be read.
     #[inline]
     #[must_use]
-    pub fn slot(&self, partition: u32) -> Option<u32> {
+    pub(crate) fn slot(&self, partition: u32) -> Option<u32> {
         let (slot, _) = (*self.partitions.get(partition as usize)?)?;
         Some(slot)
     }

@@ -40,7 +40,7 @@ impl<'a> Group<'a> {
 
     /// The group's options.
     #[must_use]
-    pub fn options(&self) -> GroupOptions {
+    pub(crate) fn options(&self) -> GroupOptions {
         // Validated bytes cannot fail to parse.
         let options = GroupOptions::read(self.header.flags, self.bytes);
         options.map_or_else(|_| GroupOptions::default(), |(options, _)| options)
@@ -84,7 +84,7 @@ impl<'a> Group<'a> {
 
     /// Whether at least one of the operations is a write.
     #[must_use]
-    pub fn writes(&self) -> bool {
+    pub(crate) fn writes(&self) -> bool {
         let mut cursor = self.cursor();
         loop {
             while cursor.next_get(self.bytes).is_some() {}
@@ -117,7 +117,7 @@ pub enum GroupDecision {
 /// is resent.
 #[inline]
 #[must_use]
-pub fn owner_check(
+pub(crate) fn owner_check(
     group: &GroupHeader,
     known: Option<Ownership>,
     server_index: u32,

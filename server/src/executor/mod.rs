@@ -36,7 +36,8 @@ use std::time::Duration;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Freshness, Malformed, Refusal};
 use batchkv_store::{Evictor, Exportable, Usage, WindowOperation, memory_limit};
 
-pub use self::group::{Group, GroupDecision, owner_check};
+pub(crate) use self::group::owner_check;
+pub use self::group::{Group, GroupDecision};
 pub use self::immediate::ImmediateExecutor;
 use crate::executor::admin_api::AdminApi;
 use crate::executor::commit_wait::CommitWait;
@@ -46,7 +47,7 @@ use crate::executor::pending::PendingGroup;
 use crate::executor::request_reader::{WindowBuffer, WindowCursor};
 
 /// A boxed future that any thread can poll.
-pub type SendFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub(crate) type SendFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Executes groups of operations. All threads share it.
 ///

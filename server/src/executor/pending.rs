@@ -99,7 +99,7 @@ impl<R> PendingGroup<R> {
 
     /// Whether the group's connection is still open. Otherwise no client waits for the outcome.
     #[must_use]
-    pub fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         let arrived = &self.reply.mailbox.arrived;
         arrived
             .lock()
@@ -109,14 +109,14 @@ impl<R> PendingGroup<R> {
 
     /// Makes the answers that are given with [`answer`](Self::answer) report how fresh they are.
     #[must_use]
-    pub fn fresh(mut self, freshness: Option<Freshness>) -> Self {
+    pub(crate) fn fresh(mut self, freshness: Option<Freshness>) -> Self {
         self.taken.freshness = freshness;
         self
     }
 
     /// Frees the group's options and operations, which the executor has copied elsewhere; its header stays. The bytes still count
     /// as pending. Afterwards the group can be answered or refused, but not [resumed](Self::resume).
-    pub fn drop_operations(&mut self) {
+    pub(crate) fn drop_operations(&mut self) {
         self.taken.bytes = Box::default();
     }
 
@@ -137,7 +137,7 @@ impl<R> PendingGroup<R> {
     }
 
     /// Completes a group that consists of puts, all of which were stored.
-    pub fn store_all(self) {
+    pub(crate) fn store_all(self) {
         let counters = Counters {
             puts: u64::from(self.group().header.operations),
             ..Counters::default()
@@ -158,7 +158,7 @@ impl<R> PendingGroup<R> {
     }
 
     /// Completes a group of which nothing was executed. Each operation gets this answer.
-    pub fn refuse(self, answer: Answer<'static>) {
+    pub(crate) fn refuse(self, answer: Answer<'static>) {
         let kept = self.all(answer);
         let count = u64::from(self.group().header.operations);
         let mut counters = Counters::default();

@@ -36,7 +36,7 @@ impl SharedMap {
 
     /// The table of owners and epochs. Change it only with [`offer`](Self::offer), so that clients are notified.
     #[must_use]
-    pub fn live(&self) -> &OwnershipTable {
+    pub(crate) fn live(&self) -> &OwnershipTable {
         &self.live
     }
 
@@ -68,7 +68,7 @@ impl SharedMap {
 
     /// Whether changes are sent to clients.
     #[must_use]
-    pub fn notifies_clients(&self) -> bool {
+    pub(crate) fn notifies_clients(&self) -> bool {
         self.notifies_clients
     }
 

@@ -150,19 +150,19 @@ impl<R: Send + 'static> Session<R> {
     }
 
     /// Sets what the peer may do. Without this call it may do everything.
-    pub fn let_in(&mut self, peer: PeerAccess) {
+    pub(crate) fn let_in(&mut self, peer: PeerAccess) {
         self.peer = peer;
     }
 
     /// Whether the session has failed because the peer may not do what it has asked for.
     #[must_use]
-    pub fn is_denied(&self) -> bool {
+    pub(crate) fn is_denied(&self) -> bool {
         self.is_denied
     }
 
     /// Whether a hello has come.
     #[must_use]
-    pub fn is_greeted(&self) -> bool {
+    pub(crate) fn is_greeted(&self) -> bool {
         self.greeted.is_some()
     }
 
@@ -208,7 +208,7 @@ impl<R: Send + 'static> Session<R> {
 
     /// Number of complete frames that were used so far.
     #[must_use]
-    pub fn frames(&self) -> u64 {
+    pub(crate) fn frames(&self) -> u64 {
         self.frames
     }
 
@@ -235,7 +235,7 @@ impl<R: Send + 'static> Session<R> {
 
     /// Whether groups are pending, or completed and not yet answered.
     #[must_use]
-    pub fn has_pending(&self) -> bool {
+    pub(crate) fn has_pending(&self) -> bool {
         !self.requests.none_pending()
     }
 

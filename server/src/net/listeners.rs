@@ -84,7 +84,7 @@ impl Listeners {
 
 /// The address at which a client on this machine reaches a listener that is bound to `bound`.
 #[must_use]
-pub fn local_address(mut bound: SocketAddr) -> SocketAddr {
+pub(crate) fn local_address(mut bound: SocketAddr) -> SocketAddr {
     if bound.ip().is_unspecified() {
         bound.set_ip(match bound.is_ipv4() {
             true => Ipv4Addr::LOCALHOST.into(),

@@ -46,7 +46,7 @@ impl<X: RedisExecutor + ?Sized> Operations<X> {
             return 0;
         }
         let tally = &mut self.tally;
-        self.pipeline.submit_by(
+        self.pipeline.submit(
             X::apply_for_redis,
             window,
             &mut ReplySink { replies, tally },
@@ -59,7 +59,7 @@ impl<X: RedisExecutor + ?Sized> Operations<X> {
         self.pipeline.limit = AnswerLimit::new(replies.limit.bytes_max);
         let drained = self
             .pipeline
-            .drain_by(X::apply_for_redis, &mut ReplySink { replies, tally });
+            .drain(X::apply_for_redis, &mut ReplySink { replies, tally });
         if self.pipeline.limit.withheld_bytes > 0 {
             replies.limit = self.pipeline.limit;
         }

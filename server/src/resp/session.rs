@@ -179,7 +179,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
     }
 
     /// Sets what the client may do. Without this call it may do everything.
-    pub fn let_in(&mut self, peer: PeerAccess) {
+    pub(crate) fn let_in(&mut self, peer: PeerAccess) {
         self.client.peer = peer;
     }
 
@@ -193,7 +193,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
 
     /// Whether the session has ended because of a wrong token.
     #[must_use]
-    pub fn is_denied(&self) -> bool {
+    pub(crate) fn is_denied(&self) -> bool {
         matches!(self.phase, Phase::Ended(SessionEnd::Denied))
     }
 
@@ -257,7 +257,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
 
     /// Operations that were executed so far.
     #[must_use]
-    pub fn counters(&self) -> Counters {
+    pub(crate) fn counters(&self) -> Counters {
         self.operations.pipeline.counters()
     }
 
@@ -276,7 +276,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
 
     /// Whether the session has ended because the client asked for it.
     #[must_use]
-    pub fn has_quit(&self) -> bool {
+    pub(crate) fn has_quit(&self) -> bool {
         matches!(
             self.phase,
             Phase::Ended(SessionEnd::Quit | SessionEnd::CutOff { .. })

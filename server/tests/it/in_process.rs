@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 /// Runs `client` against a server on `listener`. Then stops the server, which must not drop a connection, and returns
 /// its totals.
-pub fn with_server(
+pub(crate) fn with_server(
     listener: impl Into<Listeners>,
     buffer_bytes_max: u64,
     client: impl FnOnce(SocketAddr),

@@ -1,11 +1,10 @@
-//! When a log is synced, when it gets its next segment, and when a checkpoint is due.
+//! When a log is synced, and when it gets its next segment.
 
 use crate::directory::Directory;
 use crate::disk_space::DiskSpace;
 use crate::durability::SyncPolicy;
 use crate::group_commit::{CommitSignals, GroupCommit};
 use crate::notice;
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -117,47 +116,5 @@ impl CommitSchedule {
                 notice!(INFO, self.notice, "there is room on the disk again");
             }
         }
-    }
-}
-
-/// Decides when a log has grown enough for another checkpoint. [`DiskBudget`](crate::DiskBudget) also bounds the log,
-/// and the servers use that. This type stays for programs that were written against it.
-#[derive(Debug)]
-pub struct CheckpointTrigger {
-    after_bytes: u64,
-    /// The length of the log from which on a checkpoint is due.
-    due_at_bytes: u64,
-}
-
-impl CheckpointTrigger {
-    /// The time until the next attempt after a checkpoint could not be written.
-    pub const RETRY_PAUSE: Duration = Duration::from_secs(60);
-
-    /// Returns the message for the operator about a checkpoint that could not be written.
-    #[must_use]
-    pub fn failure_notice(reason: &impl Display) -> String {
-        format!(
-            "no checkpoint was written, so the log grows and a restart takes longer: {reason}; the server will retry"
-        )
-    }
-
-    /// `after_bytes` is the least number of log bytes between two checkpoints. The present one has `checkpoint_bytes`.
-    #[must_use]
-    pub fn new(after_bytes: u64, checkpoint_bytes: u64) -> Self {
-        Self {
-            after_bytes,
-            due_at_bytes: after_bytes.max(2 * checkpoint_bytes),
-        }
-    }
-
-    /// Whether a checkpoint is due, when the log has [this length](GroupCommit::written_bytes).
-    #[must_use]
-    pub fn is_due(&self, written_bytes: u64) -> bool {
-        written_bytes >= self.due_at_bytes
-    }
-
-    /// Records that there is a checkpoint of `checkpoint_bytes` bytes, which began when the log had `written_bytes`.
-    pub fn saved(&mut self, written_bytes: u64, checkpoint_bytes: u64) {
-        self.due_at_bytes = written_bytes + self.after_bytes.max(2 * checkpoint_bytes);
     }
 }

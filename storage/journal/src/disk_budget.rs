@@ -141,11 +141,6 @@ impl DiskBudget {
         self.plan().lacks_room()
     }
 
-    /// Whether the records have since grown into the margin for deletes.
-    pub fn is_overdrawn(&self) -> bool {
-        self.plan().is_overdrawn()
-    }
-
     /// Whether they have grown so far that more would leave a checkpoint no room.
     pub fn has_spent_margin(&self) -> bool {
         self.plan().has_spent_margin()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// Whether the system reports a lack of space: on the disk, within a quota, or for the longest file that the process may
 /// write. The operation can be repeated when there is space.
 #[must_use]
-pub fn is_no_room(error: &io::Error) -> bool {
+pub(crate) fn is_no_room(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
@@ -102,9 +102,9 @@ impl OpenError {
 )]
 pub struct Damage {
     /// The file.
-    pub file: String,
+    pub(crate) file: String,
     /// The offset in the file, in bytes.
-    pub offset: u64,
+    pub(crate) offset: u64,
     /// The kind of damage.
-    pub what: &'static str,
+    pub(crate) what: &'static str,
 }

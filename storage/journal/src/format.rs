@@ -23,15 +23,15 @@
 use crate::durability::MEMBER;
 
 /// Highest version of both formats. A single server writes it, so that programs without deadlines refuse its directory.
-pub const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 2;
 /// The same layout. A member writes it, because its cluster decides when older programs are refused.
 const FIRST_VERSION: u32 = 1;
 /// Bytes of a header.
-pub const HEADER_BYTES: usize = 40;
+pub(crate) const HEADER_BYTES: usize = 40;
 /// Bytes of a record or block in addition to its body.
-pub const FRAMING_BYTES: usize = 24;
+pub(crate) const FRAMING_BYTES: usize = 24;
 /// Longest body, in bytes.
-pub const BODY_BYTES_MAX: usize = 64 << 20;
+pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 
 /// Marks a copy as incomplete: no store starts from a directory with this file.
 pub(crate) const UNFINISHED_COPY: &str = "copy.unfinished";

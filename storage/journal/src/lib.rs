@@ -19,6 +19,8 @@
 //!
 //! The crate is synchronous code over a [`Directory`]. [`Disk`] is the real one; tests use one that loses and tears writes
 //! and returns errors. Start reading at [`Journal`], then [`GroupCommit`]; [`mod@format`] has the file formats.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 #![forbid(unsafe_code)]
 
@@ -46,9 +48,9 @@ mod segment_replay;
 mod write_buffer;
 mod writer;
 
-pub use self::backup::{BackupFiles, open_for_backup};
+pub use self::backup::open_for_backup;
 pub use self::checkpoint::CheckpointWriter;
-pub use self::commit_schedule::{CheckpointTrigger, CommitSchedule, DiskNotices};
+pub use self::commit_schedule::{CommitSchedule, DiskNotices};
 pub use self::directory::{Directory, File};
 pub use self::disk::{
     CLUSTER_BACKUP_LIST, Disk, is_cluster_backup, make_directory, make_new_files_private,
@@ -59,13 +61,11 @@ pub use self::durability::{
     ASSIGNMENT_FILE, CHECKPOINT_AFTER_BYTES, Durability, IN_FILES, MEMBER, SEGMENT_BYTES,
     SyncPolicy,
 };
-pub use self::error::{Damage, JournalFault, OpenError, is_no_room};
-pub use self::group_commit::{
-    CommitRules, CommitSignals, GroupCommit, LogMark, LogProgress, ReleaseDecision,
-};
+pub use self::error::{JournalFault, OpenError};
+pub use self::group_commit::{CommitRules, CommitSignals, GroupCommit, LogMark, ReleaseDecision};
 pub use self::log_row::{LastVersion, LogRow};
 pub use self::recovery::{check, open};
 pub use self::recovery_progress::Progress;
 pub use self::replay::{RecoveryReport, Replay};
 pub use self::write_buffer::WriteBuffer;
-pub use self::writer::{Journal, Options, PendingSync, SegmentRotation, Spare};
+pub use self::writer::{Journal, Options, PendingSync, Spare};

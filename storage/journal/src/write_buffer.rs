@@ -30,7 +30,7 @@ impl WriteBuffer {
     }
 
     /// Moves all records to the end of `other`, whose records were appended earlier.
-    pub fn move_to(&mut self, other: &mut Self) {
+    pub(crate) fn move_to(&mut self, other: &mut Self) {
         match other.bytes.is_empty() {
             true => std::mem::swap(&mut self.bytes, &mut other.bytes),
             false => other.bytes.append(&mut self.bytes),
@@ -44,7 +44,7 @@ impl WriteBuffer {
     }
 
     /// Returns the bodies of the records, in order.
-    pub fn bodies(&self) -> impl Iterator<Item = &[u8]> {
+    pub(crate) fn bodies(&self) -> impl Iterator<Item = &[u8]> {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
             let record = FramedRecord::read(rest)?;
@@ -61,7 +61,7 @@ impl WriteBuffer {
 
     /// Returns the sequence number of the last appended record.
     #[must_use]
-    pub fn last(&self) -> u64 {
+    pub(crate) fn last(&self) -> u64 {
         self.last
     }
 }

@@ -32,7 +32,7 @@ impl EarliestDeadline {
 
     /// Whether a record may be expired at `now`.
     #[must_use]
-    pub fn has_passed(&self, now: u64) -> bool {
+    pub(crate) fn has_passed(&self, now: u64) -> bool {
         self.get().is_some_and(|earliest| earliest < now)
     }
 

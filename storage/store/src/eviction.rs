@@ -99,12 +99,6 @@ impl Evictor {
         self.policy
     }
 
-    /// The server's limit.
-    #[must_use]
-    pub fn max_bytes(&self) -> u64 {
-        self.max_bytes
-    }
-
     /// Makes a single server also evict once its records exceed `bytes`, because its disk has no room for more.
     pub fn limit_by_disk(&self, bytes: Option<u64>) {
         self.disk_bytes_max
@@ -186,18 +180,6 @@ impl Evictor {
         let mut bytes = Vec::new();
         Update::delete().when(when).encode(&mut bytes);
         bytes
-    }
-
-    /// As [`list_victims`](Self::list_victims), and counts them as evicted.
-    pub fn victims(
-        &self,
-        engine: &dyn Exportable,
-        partitions: impl Iterator<Item = u32>,
-        now: u64,
-    ) -> Option<(u32, Vec<Box<[u8]>>)> {
-        let (partition, keys) = self.list_victims(engine, partitions, now)?;
-        self.count_evicted(keys.count() as u64);
-        Some((partition, keys.iter().map(|(key, _)| key.into()).collect()))
     }
 
     /// The next victims, and their partition. The partitions below `partitions` take turns, and each gives the same share of its keys.

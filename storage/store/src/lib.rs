@@ -9,6 +9,8 @@
 //! Start at [`Engine`]. [`Partitioned`] is the default engine. [`Dashmap`] is a simple hash map that serves as the baseline.
 //! `Lsm`, with the feature `lsm`, keeps its records in files and may hold more of them than fit in memory.
 //! The test suites `tests/engine/conformance.rs` and `moving.rs` run on all engines.
+//!
+//! This crate is internal to batchkv, and its interface may change in any version.
 
 mod dashmap;
 mod earliest_deadline;
@@ -40,6 +42,5 @@ pub use self::keyspace::{DATABASE_PREFIX, DATABASES, DatabaseCounts, Keyspace, K
 #[cfg(feature = "lsm")]
 pub use self::lsm::{FilesReport, Lsm, LsmFiles, LsmMemory, check as check_lsm};
 pub use self::partitioned::Partitioned;
-pub use self::reserved_keys::RESERVED_PREFIX;
 pub use self::shared_mutex::shared_lock_acquisitions;
 pub use self::sweep::Sweep;

@@ -45,7 +45,7 @@ fn room_beside(engine: &(impl Engine + ?Sized), max_bytes: u64, used: MemoryUse)
 /// Whether the calling thread can use `wanted_bytes` of the [`room_bytes`]. Free blocks that other threads cache count as used,
 /// up to a small part of the limit. So a full cache reads their counts once per page of victims, and not for each window.
 #[must_use]
-pub fn has_room(engine: &(impl Engine + ?Sized), max_bytes: u64, wanted_bytes: u64) -> bool {
+pub(crate) fn has_room(engine: &(impl Engine + ?Sized), max_bytes: u64, wanted_bytes: u64) -> bool {
     room_beside(engine, max_bytes, engine.memory_bounds()) >= wanted_bytes
         || room_bytes(engine, max_bytes) >= wanted_bytes + max_bytes / CACHED_PART
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 /// The start of those keys.
-pub const RESERVED_PREFIX: &[u8] = b"__batchkv_";
+pub(crate) const RESERVED_PREFIX: &[u8] = b"__batchkv_";
 
 /// Whether an engine in memory has ever had such a key.
 #[derive(Debug, Default)]

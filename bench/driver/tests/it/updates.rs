@@ -9,7 +9,6 @@ use batchkv_store::{Delegate, Engine, Partitioned, Usage, WindowOperation};
 use serde_json::Value;
 
 use crate::harness::{PARTITIONS, Scratch, Server, client, measure_with_two, reasons};
-use batchkv_fakes::server as fake_server;
 
 const SMALL: &str = "--records 200 --batch-size 32 --tasks 4 --threads 2";
 

@@ -54,7 +54,8 @@ mod writer;
 pub use frame::{AnswerFrame, Piece, References};
 pub use records::{Found, Records};
 pub use refusal::Refusal;
-pub use writer::{AnswerWriter, Mark};
+pub use writer::AnswerWriter;
+pub(crate) use writer::Mark;
 
 use crate::partition_map::Ownership;
 use crate::wire::VARINT_BYTES_MAX;

@@ -121,13 +121,13 @@ impl Directory {
 
     /// Whether leaders may propose updates. All servers can then apply them.
     #[must_use]
-    pub fn has_updates(&self) -> bool {
+    pub(crate) fn has_updates(&self) -> bool {
         self.cluster.as_ref().is_some_and(|it| it.has_updates)
     }
 
     /// Whether partition moves are paused.
     #[must_use]
-    pub fn are_moves_paused(&self) -> bool {
+    pub(crate) fn are_moves_paused(&self) -> bool {
         let cluster = self.cluster.as_ref();
         cluster.is_some_and(|cluster| cluster.are_moves_paused)
     }

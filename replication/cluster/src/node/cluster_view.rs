@@ -33,11 +33,11 @@ pub struct ClusterView<'a> {
 
 /// A group's last known leader, and its report about the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KnownLeader {
+pub(crate) struct KnownLeader {
     /// The leader's id.
-    pub leader: u64,
+    pub(crate) leader: u64,
     /// The leader's report.
-    pub led: LeaderReport,
+    pub(crate) led: LeaderReport,
 }
 
 impl ClusterView<'_> {
@@ -49,7 +49,7 @@ impl ClusterView<'_> {
     /// The leader of each partition, by the highest term that any server claims in the partition's present incarnation.
     /// The list has all partitions, in their order.
     #[must_use]
-    pub fn known_leaders(&self) -> Vec<Option<KnownLeader>> {
+    pub(crate) fn known_leaders(&self) -> Vec<Option<KnownLeader>> {
         let partitions = self.directory.partitions();
         let mut known: Vec<Option<KnownLeader>> = vec![None; partitions.len()];
         let mut receive = |leader, led: &LeaderReport| {

@@ -7,7 +7,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// The groups that this server led, and its elections in the last minute.
 #[derive(Debug, Default)]
-pub struct ElectionRate {
+pub(crate) struct ElectionRate {
     /// The last term in which this server led, by group.
     terms: BTreeMap<u32, u64>,
     begun: VecDeque<Duration>,
@@ -15,7 +15,7 @@ pub struct ElectionRate {
 
 impl ElectionRate {
     /// Records the groups that this server leads at `now`, each with its term.
-    pub fn record(&mut self, now: Duration, led: impl IntoIterator<Item = (u32, u64)>) {
+    pub(crate) fn record(&mut self, now: Duration, led: impl IntoIterator<Item = (u32, u64)>) {
         for (group, term) in led {
             if self.terms.insert(group, term) != Some(term) {
                 self.begun.push_back(now);
@@ -32,7 +32,7 @@ impl ElectionRate {
 
     /// Number of elections won in the last minute, as of the last call of `look`.
     #[must_use]
-    pub fn last_minute(&self) -> u32 {
+    pub(crate) fn last_minute(&self) -> u32 {
         self.begun.len() as u32
     }
 }

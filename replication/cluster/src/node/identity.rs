@@ -13,15 +13,15 @@ const FORMAT_WITHOUT_UPDATES: u8 = 2;
 ///
 /// Encoding: the format, and the fields in their order.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
-pub struct Identity {
+pub(crate) struct Identity {
     /// The cluster's id.
-    pub cluster: u128,
+    pub(crate) cluster: u128,
     /// The server's id in it.
     pub server: u64,
     /// Its address for clients.
-    pub address: String,
+    pub(crate) address: String,
     /// Its address for other servers.
-    pub peer_address: String,
+    pub(crate) peer_address: String,
     /// Number of the cluster's partitions; 0 until the server knows it.
     pub(super) partitions: u32,
     /// Partitions whose groups have ended on this server, with their last incarnations. The server never creates these
@@ -58,7 +58,7 @@ impl Identity {
     ///
     /// # Errors
     /// When the bytes are not an identity.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let formats = [FORMAT_WITHOUT_UPDATES, FORMAT];
         let (identity, _) = codec::decode_either("a server's identity", formats, bytes)?;
         Ok(identity)

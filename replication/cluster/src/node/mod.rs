@@ -74,7 +74,7 @@ pub use self::disk_room::DiskRoom;
 pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
 pub use self::room::Room;
-pub use self::service_facts::{ClusterTotals, ServiceFacts};
+pub use self::service_facts::ServiceFacts;
 pub use self::settings::{JoinMode, NodeSettings};
 pub use self::shared::{EndReason, OwnershipListener};
 pub use self::start_error::StartError;

@@ -60,7 +60,7 @@ impl PeerLiveness {
 
     /// This server was suspended for `pause` and could not receive anything, so the pause does not count as silence of
     /// others.
-    pub fn ignore_pause(&mut self, pause: Duration) {
+    pub(crate) fn ignore_pause(&mut self, pause: Duration) {
         for contact in self.servers.values_mut() {
             contact.at += pause;
             contact.known_since += pause;
@@ -82,7 +82,7 @@ impl PeerLiveness {
 
     /// Whether `server` became known after the last message of `other`.
     #[must_use]
-    pub fn came_after(&self, server: u64, other: u64) -> bool {
+    pub(crate) fn came_after(&self, server: u64, other: u64) -> bool {
         let (server, other) = (self.servers.get(&server), self.servers.get(&other));
         let order = server.zip(other);
         order.is_some_and(|(server, other)| server.known_since > other.at)
@@ -98,7 +98,7 @@ impl PeerLiveness {
     }
 
     /// The groups that servers claim to lead, each with the server's id, however old the claim is.
-    pub fn leader_reports(&self) -> impl Iterator<Item = (u64, &LeaderReport)> {
+    pub(crate) fn leader_reports(&self) -> impl Iterator<Item = (u64, &LeaderReport)> {
         let message = self
             .servers
             .iter()

@@ -22,7 +22,8 @@
 //!    has. If it was dropped in the meantime, it is told so, and joins as a new server. A drained server ends when
 //!    others hold its data. Until then it votes: if it ended earlier, that would count as one more failure.
 
-pub use super::cluster_view::{ClusterView, KnownLeader};
+pub use super::cluster_view::ClusterView;
+pub(crate) use super::cluster_view::KnownLeader;
 pub use super::directory_voters::DirectoryChange;
 
 use super::cluster_view::{has_stopped, is_caught_up};

@@ -161,7 +161,7 @@ impl<E: Engine> Replica<E> {
 
     /// Why the replica has stopped, if it has.
     #[must_use]
-    pub fn fault(&self) -> Option<&ReplicaFault> {
+    pub(crate) fn fault(&self) -> Option<&ReplicaFault> {
         self.fault.as_ref()
     }
 

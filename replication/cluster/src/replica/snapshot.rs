@@ -228,7 +228,7 @@ impl<E: Exportable> Replica<E> {
     }
 
     /// Ends a snapshot that will not be fetched any further.
-    pub fn end_snapshot(&mut self, id: SnapshotId) {
+    pub(crate) fn end_snapshot(&mut self, id: SnapshotId) {
         self.snapshots.snapshots.remove(&id);
     }
 }

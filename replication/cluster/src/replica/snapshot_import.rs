@@ -118,7 +118,7 @@ impl<E: Exportable> ReplicaImport<E> {
     }
 
     /// Aborts the import, and deletes the imported records.
-    pub fn abandon(self) {
+    pub(crate) fn abandon(self) {
         self.engine.clear(self.partition);
     }
 

@@ -19,7 +19,7 @@ pub struct DirectoryMachine {
 
 /// A handle to a machine's directory, for the machine that replaces it.
 #[derive(Debug)]
-pub struct DirectoryReceiver(Weak<watch::Sender<Arc<Directory>>>);
+pub(crate) struct DirectoryReceiver(Weak<watch::Sender<Arc<Directory>>>);
 
 impl DirectoryMachine {
     /// Creates a machine and a receiver for its changes. `directory` is empty except at a restart.
@@ -32,7 +32,7 @@ impl DirectoryMachine {
 
     /// See [`DirectoryReceiver`].
     #[must_use]
-    pub fn place(&self) -> DirectoryReceiver {
+    pub(crate) fn place(&self) -> DirectoryReceiver {
         DirectoryReceiver(Arc::downgrade(&self.directory))
     }
 

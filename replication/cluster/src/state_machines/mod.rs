@@ -16,14 +16,14 @@ mod worker_state;
 #[cfg_attr(feature = "simulation", path = "workers_simulation.rs")]
 mod workers;
 
+pub use self::directory::DirectoryMachine;
+pub(crate) use self::directory::DirectoryReceiver;
 pub(crate) use self::directory::directory_after;
-pub use self::directory::{
-    DirectoryImport, DirectoryMachine, DirectoryReceiver, DirectorySnapshot,
-};
 pub(crate) use self::import_memory::ImportMemory;
 pub use self::import_room::ContainerMemory;
 pub(crate) use self::import_room::ImportRoom;
-pub use self::partition::{PartitionImport, PartitionMachine, PartitionSnapshot, PartitionView};
+pub(crate) use self::partition::PartitionSnapshot;
+pub use self::partition::{PartitionMachine, PartitionView};
 pub use self::partition_slots::PartitionSlots;
 pub use self::proposal_context::{AppliedPosition, ProposalContext};
 pub(crate) use self::snapshot_admission::PartitionFacts;

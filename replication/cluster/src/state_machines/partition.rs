@@ -204,7 +204,7 @@ impl<E: Exportable> PartitionView<E> {
     }
 
     /// The digest at the last consistency marker that was applied.
-    pub async fn marked(&self) -> Option<replica::Digest> {
+    pub(crate) async fn marked(&self) -> Option<replica::Digest> {
         self.0.work(|replica| replica.marked()).await.flatten()
     }
 

@@ -43,7 +43,11 @@ impl Workers {
 
     /// Runs `work` on the partition's worker, after the jobs already queued there. It runs even if the returned future
     /// is dropped. The result is `None` if the worker has ended by a panic.
-    pub fn run<T, W>(&self, partition: u32, work: W) -> impl Future<Output = Option<T>> + use<T, W>
+    pub(crate) fn run<T, W>(
+        &self,
+        partition: u32,
+        work: W,
+    ) -> impl Future<Output = Option<T>> + use<T, W>
     where
         T: Send + 'static,
         W: FnOnce() -> T + Send + 'static,

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use batchkv_journal::{Durability, Journal, MEMBER, OpenError, Options, Progress, Replay, open};
 use bytes::Bytes;
@@ -65,12 +64,6 @@ impl RecoveredJournal {
         let is_founded = |persistent: &PersistentState| persistent.log.last().is_some();
         let groups = self.groups.iter();
         groups.map(move |(group, persistent)| (*group, is_founded(persistent)))
-    }
-
-    /// Returns a flag that is set while the disk is nearly full.
-    #[must_use]
-    pub fn is_full(&self) -> Arc<AtomicBool> {
-        Arc::clone(self.disk_state.is_full())
     }
 
     /// Returns the state of the disk, which the running journal keeps current.

@@ -19,5 +19,4 @@ mod peer_choice;
 mod poller;
 pub(crate) mod report;
 
-pub use confirm::ReadPoint;
 pub use poller::ReadPoller;

@@ -28,7 +28,7 @@ pub enum Lane {
 }
 
 /// Receives a message from a node. An error closes the connection that the message arrived on.
-pub type Deliver = Rc<dyn Fn(u64, Bytes) -> Result<(), Malformed>>;
+pub(crate) type Deliver = Rc<dyn Fn(u64, Bytes) -> Result<(), Malformed>>;
 
 /// A message was refused: the node is not connected and cannot be at the moment, or too many messages wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 const NOBODY: &str = "127.0.0.1:1";
 
 /// Starts a server with these features, which answers operators by `answer`; returns its address.
-pub fn start(
+pub(crate) fn start(
     features: u64,
     answer: impl Fn(OperatorRequest) -> Control + Send + Sync + 'static,
 ) -> String {
@@ -46,7 +46,7 @@ fn printed(words: &[&str]) -> String {
 }
 
 /// The program's error message, with this exit code.
-pub fn complaint(words: &[&str], code: i32) -> String {
+pub(crate) fn complaint(words: &[&str], code: i32) -> String {
     let output = admin(words);
     let complaint = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(code), "{complaint}");
@@ -66,7 +66,7 @@ fn group(leader: Option<u64>, behind: Option<u64>) -> GroupStatus {
     }
 }
 
-pub fn status() -> ClusterStatus {
+pub(crate) fn status() -> ClusterStatus {
     let server = |id, address: &str, state, heard_millis| ServerStatus {
         id,
         index: id as u32,
@@ -515,7 +515,7 @@ fn a_server_outside_a_cluster_differs_from_an_unreachable_one() {
     assert!(said.contains("says: full"), "{said}");
 }
 
-pub struct Empty;
+pub(crate) struct Empty;
 
 impl Replay for Empty {
     fn block(&mut self, _body: &[u8]) -> Result<(), String> {

@@ -45,7 +45,7 @@ fn hello(features: u64) -> Control {
 }
 
 /// Answers operators at `listener` as a server with these features, from now on.
-pub fn serve(
+pub(crate) fn serve(
     listener: TcpListener,
     features: u64,
     answer: impl Fn(OperatorRequest) -> Control + Send + Sync + 'static,

@@ -21,7 +21,7 @@ const FIRST_FIELD: u8 = 1 << 3 | WireType::LengthDelimited as u8;
 
 /// A `RawBatchRequest`. Its operations are put into a batch as they are read.
 #[derive(Debug, Default)]
-pub struct BatchRequest {
+pub(crate) struct BatchRequest {
     operations: Batch,
     count: usize,
     /// What is wrong with the first wrong operation.
@@ -121,7 +121,7 @@ impl Message for BatchRequest {
 
 /// A `RawBatchResponse`, which is encoded as it grows.
 #[derive(Debug, Default)]
-pub struct BatchResponse(Vec<u8>);
+pub(crate) struct BatchResponse(Vec<u8>);
 
 impl BatchResponse {
     /// Adds the result of a get that has read this value.

@@ -62,7 +62,7 @@ use batchkv_store::{Evictor, Exportable, KeyLister, Usage, WindowOperation, answ
 pub use self::assignment::StoredAssignment;
 use self::key_locks::KeyLocks;
 use self::log::Log;
-pub use self::open::DurableError;
+pub(crate) use self::open::DurableError;
 pub(crate) use self::open::open_store;
 use self::window_subset::WindowSubset;
 use crate::executor::clock::now_millis;

@@ -55,7 +55,7 @@ use any_replica_reads::AnyReplica;
 use connection_order::{ConnectionOrder, GroupKind};
 use eviction::LeaderEviction;
 use read_index::ReadIndexQueue;
-pub use writes::ProposedGroup;
+pub(crate) use writes::ProposedGroup;
 
 /// The group options that this executor supports.
 const TAKEN_FLAGS: u8 = group_options::SEQUENCE
@@ -112,7 +112,7 @@ struct ReplicatedPartition<E: Exportable> {
 }
 
 /// A group's turn in its connection's queue. When it is dropped, the next groups continue.
-pub struct QueueTurn<E: Exportable> {
+pub(crate) struct QueueTurn<E: Exportable> {
     partition: Arc<ReplicatedPartition<E>>,
     connection: u64,
 }

@@ -14,29 +14,29 @@ use batchkv_protocol::{Control, Hello, Role, SendBuffer};
 
 use super::{Peer, Server, TIMEOUT, wait_until};
 
-pub const KEYS: u32 = 300;
+pub(crate) const KEYS: u32 = 300;
 
 /// Waits until no other test has a cluster under load, and keeps those out until the file is dropped. Two such clusters take each
 /// other's CPU time, and miss their heartbeats. The Python tests lock the same file.
 #[must_use]
-pub fn lock_for_load() -> File {
+pub(crate) fn lock_for_load() -> File {
     let server = Path::new(env!("CARGO_BIN_EXE_batchkv-server"));
     let file = File::create(server.with_file_name("loaded-cluster.lock")).unwrap();
     file.lock().unwrap();
     file
 }
 
-pub fn bootstrap(replicas: &str) -> Server {
+pub(crate) fn bootstrap(replicas: &str) -> Server {
     Server::start(&["--cluster", "--bootstrap", "--replicas", replicas])
 }
 
-pub fn join(seed: SocketAddr, more: &[&str]) -> Server {
+pub(crate) fn join(seed: SocketAddr, more: &[&str]) -> Server {
     let seed = seed.to_string();
     let arguments = ["--cluster", "--join", &seed];
     Server::start(&[&arguments, more].concat())
 }
 
-pub fn operate(server: SocketAddr, request: OperatorRequest) -> OperatorAnswer {
+pub(crate) fn operate(server: SocketAddr, request: OperatorRequest) -> OperatorAnswer {
     let mut operator = Peer::silent(server);
     let mut out = SendBuffer::default();
     Hello::new(Role::Operator, u64::MAX).write(&mut out);
@@ -51,7 +51,7 @@ pub fn operate(server: SocketAddr, request: OperatorRequest) -> OperatorAnswer {
     }
 }
 
-pub fn status(server: SocketAddr) -> ClusterStatus {
+pub(crate) fn status(server: SocketAddr) -> ClusterStatus {
     match operate(server, OperatorRequest::Status) {
         OperatorAnswer::Status(status) => status,
         other => panic!("{other:?}"),
@@ -59,7 +59,7 @@ pub fn status(server: SocketAddr) -> ClusterStatus {
 }
 
 /// Polls the status until `is_so` holds, and returns it.
-pub fn until(
+pub(crate) fn until(
     server: SocketAddr,
     what: &str,
     is_so: impl Fn(&ClusterStatus) -> bool,
@@ -76,13 +76,13 @@ pub fn until(
 }
 
 /// A server's id. The order of the joins does not tell it: after a slow join the cluster drops the server, and gives it a new id.
-pub fn id_of(status: &ClusterStatus, address: SocketAddr) -> u64 {
+pub(crate) fn id_of(status: &ClusterStatus, address: SocketAddr) -> u64 {
     let mut servers = status.servers.iter();
     let server = servers.rfind(|server| server.address == address.to_string());
     server.unwrap().id
 }
 
-pub fn is_whole(status: &ClusterStatus) -> bool {
+pub(crate) fn is_whole(status: &ClusterStatus) -> bool {
     let led = |partition: &batchkv_protocol::operator::PartitionStatus| {
         let group = &partition.group;
         group.leader.is_some()
@@ -93,7 +93,7 @@ pub fn is_whole(status: &ClusterStatus) -> bool {
 }
 
 /// The digest of each server's replica of `partition` at one entry. `None` if the partition moved meanwhile, or a replica lags.
-pub fn digests(servers: &[SocketAddr], partition: u32) -> Option<Vec<Digest>> {
+pub(crate) fn digests(servers: &[SocketAddr], partition: u32) -> Option<Vec<Digest>> {
     let entry = servers.iter().find_map(|server| {
         match operate(*server, OperatorRequest::Mark { partition }) {
             OperatorAnswer::Marked { entry } => Some(entry),
@@ -112,7 +112,7 @@ pub fn digests(servers: &[SocketAddr], partition: u32) -> Option<Vec<Digest>> {
 
 /// Waits until each replica has applied all acknowledged writes. [`is_whole`] does not show that: a write needs only a majority,
 /// and the status may rest on heartbeats from before the write.
-pub fn until_replicated(seed: SocketAddr) {
+pub(crate) fn until_replicated(seed: SocketAddr) {
     for partition in 0..status(seed).partitions.len() as u32 {
         wait_until("a replica never reaches its leader's marker", || {
             let status = status(seed);
@@ -128,7 +128,7 @@ pub fn until_replicated(seed: SocketAddr) {
 }
 
 /// Options of a client that soon asks again for a partition's leader, and waits for each server as long as it takes.
-pub fn options() -> Options {
+pub(crate) fn options() -> Options {
     let mut options = Options {
         deadline: Duration::from_secs(1),
         ..Options::default()
@@ -138,18 +138,18 @@ pub fn options() -> Options {
     options
 }
 
-pub async fn connect(server: SocketAddr) -> Client {
+pub(crate) async fn connect(server: SocketAddr) -> Client {
     Client::connect(&[server.to_string()], options())
         .await
         .unwrap()
 }
 
-pub fn key(number: u32) -> Vec<u8> {
+pub(crate) fn key(number: u32) -> Vec<u8> {
     format!("key {number}").into_bytes()
 }
 
 /// Puts all keys, with `value` and then the key's number as the value. Repeats each put until it is acknowledged.
-pub async fn put_all(client: &Client, value: &str) {
+pub(crate) async fn put_all(client: &Client, value: &str) {
     let end = Instant::now() + TIMEOUT;
     let mut left: Vec<u32> = (0..KEYS).collect();
     while !left.is_empty() {
@@ -167,7 +167,7 @@ pub async fn put_all(client: &Client, value: &str) {
 
 /// Writes all keys repeatedly until `ends` is ready, and reads them back. Each operation must succeed at the first
 /// attempt.
-pub async fn write_until<T>(client: Client, ends: impl Future<Output = T>) -> T {
+pub(crate) async fn write_until<T>(client: Client, ends: impl Future<Output = T>) -> T {
     let mut ends = std::pin::pin!(ends);
     for round in 0.. {
         let mut batch = Batch::new();
@@ -197,7 +197,7 @@ pub async fn write_until<T>(client: Client, ends: impl Future<Output = T>) -> T 
 }
 
 /// A client whose operations do not time out during the test.
-pub async fn patient(server: SocketAddr) -> Client {
+pub(crate) async fn patient(server: SocketAddr) -> Client {
     let options = Options {
         deadline: TIMEOUT,
         ..options()
@@ -207,7 +207,7 @@ pub async fn patient(server: SocketAddr) -> Client {
 }
 
 /// Executes an update, once the cluster has recorded that all its members are upgraded.
-pub async fn update_when_upgraded(
+pub(crate) async fn update_when_upgraded(
     client: &Client,
     key: &[u8],
     update: Update<'_>,
@@ -224,7 +224,7 @@ pub async fn update_when_upgraded(
 }
 
 /// Deletes a key until the delete is acknowledged. Returns whether the key existed, if the first attempt was answered.
-pub async fn delete(client: &Client, key: &[u8]) -> Option<bool> {
+pub(crate) async fn delete(client: &Client, key: &[u8]) -> Option<bool> {
     let end = Instant::now() + TIMEOUT;
     let mut tries = 0;
     loop {
@@ -240,7 +240,7 @@ pub async fn delete(client: &Client, key: &[u8]) -> Option<bool> {
 }
 
 /// Reads all keys until each read is answered. `is_right` must hold for each value.
-pub async fn check_all(client: &Client, is_right: impl Fn(u32, Option<&str>) -> bool) {
+pub(crate) async fn check_all(client: &Client, is_right: impl Fn(u32, Option<&str>) -> bool) {
     let end = Instant::now() + TIMEOUT;
     let mut left: Vec<u32> = (0..KEYS).collect();
     while !left.is_empty() {
@@ -266,12 +266,12 @@ pub async fn check_all(client: &Client, is_right: impl Fn(u32, Option<&str>) -> 
 }
 
 /// Transfers a partition's leadership to a server, through the present leader.
-pub fn lead(any: SocketAddr, partition: u32, to: u64) {
+pub(crate) fn lead(any: SocketAddr, partition: u32, to: u64) {
     order(any, OperatorRequest::Transfer { partition, to });
 }
 
 /// Repeats a request until the responsible server accepts it: leaders change, or are unknown for a while.
-pub fn order(any: SocketAddr, request: OperatorRequest) {
+pub(crate) fn order(any: SocketAddr, request: OperatorRequest) {
     let end = Instant::now() + TIMEOUT;
     let mut ask = any;
     loop {
@@ -284,13 +284,13 @@ pub fn order(any: SocketAddr, request: OperatorRequest) {
     }
 }
 
-pub fn kill(server: Server) {
+pub(crate) fn kill(server: Server) {
     signal(&server, "-KILL");
     drop(server);
 }
 
 /// Sends a signal to a server's process.
-pub fn signal(server: &Server, name: &str) {
+pub(crate) fn signal(server: &Server, name: &str) {
     let pid = server.pid().to_string();
     let sent = Command::new("kill").args([name, &pid]).status().unwrap();
     assert!(sent.success());

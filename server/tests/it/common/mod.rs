@@ -6,8 +6,8 @@
     reason = "a test stops at the first thing that fails"
 )]
 
-pub mod cluster;
-pub mod running;
+pub(crate) mod cluster;
+pub(crate) mod running;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -23,10 +23,10 @@ use batchkv_protocol::{
 };
 
 /// Longer than any step of these tests takes. It only bounds tests that would hang, and measures nothing.
-pub const TIMEOUT: Duration = Duration::from_secs(240);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(240);
 
 /// Waits for what other threads or programs do. `otherwise` says what is wrong if it never comes.
-pub fn wait_until(otherwise: &str, mut is_there: impl FnMut() -> bool) {
+pub(crate) fn wait_until(otherwise: &str, mut is_there: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !is_there() {
         assert!(begin.elapsed() < TIMEOUT, "{otherwise}");
@@ -36,7 +36,7 @@ pub fn wait_until(otherwise: &str, mut is_there: impl FnMut() -> bool) {
 }
 
 /// An empty directory for one test, which `name` identifies.
-pub fn directory(name: &str) -> PathBuf {
+pub(crate) fn directory(name: &str) -> PathBuf {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     if path.exists() {
         std::fs::remove_dir_all(&path).unwrap();
@@ -46,7 +46,7 @@ pub fn directory(name: &str) -> PathBuf {
 
 /// An address that stays free while its server is down. The system would give a free port of 127.0.0.1 to the next test that
 /// asks for one, so each address has a loopback IP of its own.
-pub fn exclusive_address() -> String {
+pub(crate) fn exclusive_address() -> String {
     static NEXT_HOST: AtomicU32 = AtomicU32::new(1);
     let host = u8::try_from(NEXT_HOST.fetch_add(1, Ordering::Relaxed)).unwrap();
     let [.., pid_high, pid_low] = std::process::id().to_be_bytes();
@@ -56,7 +56,7 @@ pub fn exclusive_address() -> String {
 }
 
 /// Runs `batchkv-admin`, which a build of the workspace puts beside the server.
-pub fn admin(words: &[&str]) -> String {
+pub(crate) fn admin(words: &[&str]) -> String {
     let program = Path::new(env!("CARGO_BIN_EXE_batchkv-server")).with_file_name("batchkv-admin");
     let output = Command::new(program)
         .args(words)
@@ -67,7 +67,7 @@ pub fn admin(words: &[&str]) -> String {
 }
 
 /// Reads once. Linux does not restart a read with a timeout after a signal or a suspension.
-pub fn read_some(stream: &mut TcpStream, buffer: &mut [u8]) -> std::io::Result<usize> {
+pub(crate) fn read_some(stream: &mut TcpStream, buffer: &mut [u8]) -> std::io::Result<usize> {
     loop {
         match stream.read(buffer) {
             Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
@@ -77,7 +77,7 @@ pub fn read_some(stream: &mut TcpStream, buffer: &mut [u8]) -> std::io::Result<u
 }
 
 /// A running server program; killed when dropped.
-pub struct Server {
+pub(crate) struct Server {
     child: Child,
     pub address: SocketAddr,
     lines: BufReader<std::process::ChildStdout>,
@@ -85,12 +85,12 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn start(arguments: &[&str]) -> Self {
+    pub(crate) fn start(arguments: &[&str]) -> Self {
         Self::start_after("", arguments)
     }
 
     /// Starts the server from a shell that has executed `preparation`.
-    pub fn start_after(preparation: &str, arguments: &[&str]) -> Self {
+    pub(crate) fn start_after(preparation: &str, arguments: &[&str]) -> Self {
         let mut child = Command::new("sh")
             .args(["-c", &format!("{preparation}\nexec \"$0\" \"$@\"")])
             .arg(env!("CARGO_BIN_EXE_batchkv-server"))
@@ -122,25 +122,25 @@ impl Server {
     }
 
     /// Waits for the next line of the server's error output.
-    pub fn complaint(&mut self) -> String {
+    pub(crate) fn complaint(&mut self) -> String {
         let mut complaint = String::new();
         self.complaints.read_line(&mut complaint).unwrap();
         complaint
     }
 
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
     /// A number of kB from `/proc/PID/status`.
-    pub fn status_kb(&self, field: &str) -> u64 {
+    pub(crate) fn status_kb(&self, field: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status.lines().find(|line| line.starts_with(field)).unwrap();
         line.split_whitespace().nth(1).unwrap().parse().unwrap()
     }
 
     /// Ends the server with SIGTERM. Returns its exit status, its remaining output, and its error output.
-    pub fn stop(mut self) -> (ExitStatus, String, String) {
+    pub(crate) fn stop(mut self) -> (ExitStatus, String, String) {
         let killed = Command::new("kill")
             .args(["-TERM", &self.pid().to_string()])
             .status()
@@ -153,14 +153,14 @@ impl Server {
     }
 
     /// Waits until the server ends by itself. Returns its exit code and its error output.
-    pub fn end(mut self) -> (Option<i32>, String) {
+    pub(crate) fn end(mut self) -> (Option<i32>, String) {
         let mut complaints = String::new();
         self.complaints.read_to_string(&mut complaints).unwrap();
         (self.child.wait().unwrap().code(), complaints)
     }
 
     /// Like [`stop`](Self::stop), but the server must end successfully and without a complaint.
-    pub fn stop_well(self) -> String {
+    pub(crate) fn stop_well(self) -> String {
         let (status, printed, complaints) = self.stop();
         assert!(status.success(), "{status}: {complaints}");
         assert_eq!(complaints, "");
@@ -176,7 +176,7 @@ impl Drop for Server {
 }
 
 /// A connection whose bytes the test writes and reads.
-pub struct Peer {
+pub(crate) struct Peer {
     pub stream: TcpStream,
     input: ReceiveBuffer,
     map: PartitionMap,
@@ -185,14 +185,14 @@ pub struct Peer {
 
 /// An answer that owns its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answered {
+pub(crate) enum Answered {
     Value(Vec<u8>),
     Other(Answer<'static>),
 }
 
 impl Peer {
     /// Connects and sends nothing.
-    pub fn silent(address: SocketAddr) -> Self {
+    pub(crate) fn silent(address: SocketAddr) -> Self {
         Self::silent_on(TcpStream::connect(address).unwrap())
     }
 
@@ -209,11 +209,11 @@ impl Peer {
     }
 
     /// Connects and sends a hello.
-    pub fn greeted(address: SocketAddr) -> Self {
+    pub(crate) fn greeted(address: SocketAddr) -> Self {
         Self::greeted_on(TcpStream::connect(address).unwrap())
     }
 
-    pub fn greeted_on(stream: TcpStream) -> Self {
+    pub(crate) fn greeted_on(stream: TcpStream) -> Self {
         let mut peer = Self::silent_on(stream);
         peer.send(&hello(VERSION, VERSION));
         let hello = peer.receive_control();
@@ -222,19 +222,19 @@ impl Peer {
     }
 
     /// Whether the server has neither sent anything nor closed the connection.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.stream.set_nonblocking(true).unwrap();
         let peeked = self.stream.peek(&mut [0]);
         self.stream.set_nonblocking(false).unwrap();
         peeked.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
     }
 
-    pub fn send(&mut self, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.stream.write_all(bytes).unwrap();
     }
 
     /// The next frame's body, or `None` at the end of the stream.
-    pub fn receive(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn receive(&mut self) -> Option<Vec<u8>> {
         loop {
             if let Some(body) = self.input.body().unwrap() {
                 let body = body.to_vec();
@@ -248,7 +248,7 @@ impl Peer {
         }
     }
 
-    pub fn receive_control(&mut self) -> Control {
+    pub(crate) fn receive_control(&mut self) -> Control {
         let control = Control::decode(&self.receive().expect("a frame")).unwrap();
         if let Control::ServerHello(hello) = &control {
             self.map = PartitionMap::new(hello.partitions.clone().into()).unwrap();
@@ -257,7 +257,7 @@ impl Peer {
     }
 
     /// The text of the server's error frame, which must be its last frame.
-    pub fn receive_error(&mut self) -> String {
+    pub(crate) fn receive_error(&mut self) -> String {
         loop {
             let body = self.receive().expect("an error frame");
             if let Ok(Control::Error(ErrorFrame { text })) = Control::decode(&body) {
@@ -268,7 +268,7 @@ impl Peer {
     }
 
     /// The frames of a request. Each call of `write` adds one operation.
-    pub fn request(
+    pub(crate) fn request(
         &mut self,
         operations: usize,
         mut write: impl FnMut(usize, &mut Placing<'_, '_>) -> bool,
@@ -296,7 +296,7 @@ impl Peer {
     }
 
     /// Reads `count` answers, in the order in which the server sends them.
-    pub fn answers(&mut self, count: usize) -> Vec<Answered> {
+    pub(crate) fn answers(&mut self, count: usize) -> Vec<Answered> {
         let mut answered = Vec::new();
         while answered.len() < count {
             let body = self.receive().expect("more answers");
@@ -315,25 +315,25 @@ impl Peer {
         answered
     }
 
-    pub fn put(&mut self, key: &[u8], value: &[u8]) -> Answered {
+    pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> Answered {
         let frames = self.request(1, |_, place| place.put(key, value));
         self.send(&frames);
         self.answers(1).remove(0)
     }
 
-    pub fn get(&mut self, key: &[u8]) -> Answered {
+    pub(crate) fn get(&mut self, key: &[u8]) -> Answered {
         let frames = self.request(1, |_, place| place.get(key));
         self.send(&frames);
         self.answers(1).remove(0)
     }
 
-    pub fn delete(&mut self, key: &[u8]) -> Answered {
+    pub(crate) fn delete(&mut self, key: &[u8]) -> Answered {
         let frames = self.request(1, |_, place| place.delete(key));
         self.send(&frames);
         self.answers(1).remove(0)
     }
 
-    pub fn counters(&mut self) -> Counters {
+    pub(crate) fn counters(&mut self) -> Counters {
         let mut out = SendBuffer::default();
         Control::CountersRequest.write(&mut out);
         self.send(out.pending());
@@ -345,21 +345,21 @@ impl Peer {
 }
 
 /// Adds operations to the group of their key's partition.
-pub struct Placing<'w, 'o> {
+pub(crate) struct Placing<'w, 'o> {
     writer: &'w mut RequestWriter<'o>,
     map: &'w PartitionMap,
 }
 
 impl Placing<'_, '_> {
-    pub fn get(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn get(&mut self, key: &[u8]) -> bool {
         self.writer.get(self.map.partition_of(key), 1, key)
     }
 
-    pub fn delete(&mut self, key: &[u8]) -> bool {
+    pub(crate) fn delete(&mut self, key: &[u8]) -> bool {
         self.writer.delete(self.map.partition_of(key), 1, key)
     }
 
-    pub fn put(&mut self, key: &[u8], value: &[u8]) -> bool {
+    pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> bool {
         let room = self
             .writer
             .put(self.map.partition_of(key), 1, key, value.len());
@@ -367,7 +367,7 @@ impl Placing<'_, '_> {
     }
 }
 
-pub fn own(answer: Answer<'_>) -> Answered {
+pub(crate) fn own(answer: Answer<'_>) -> Answered {
     match answer {
         Answer::Value(value) => Answered::Value(value.to_vec()),
         Answer::Missing => Answered::Other(Answer::Missing),
@@ -383,14 +383,14 @@ pub fn own(answer: Answer<'_>) -> Answered {
 }
 
 /// A hello frame for a range of versions.
-pub fn hello(version_min: u16, version_max: u16) -> Vec<u8> {
+pub(crate) fn hello(version_min: u16, version_max: u16) -> Vec<u8> {
     // Unknown bits are ignored. Features that change answers are offered only where a test needs them.
     let features = !(FEATURE_REFERENCES | FEATURE_SERVER_TIME);
     hello_frame(version_min, version_max, features)
 }
 
 /// A hello frame that offers `features`.
-pub fn hello_offering(features: u64) -> Vec<u8> {
+pub(crate) fn hello_offering(features: u64) -> Vec<u8> {
     hello_frame(VERSION, VERSION, features)
 }
 
@@ -408,7 +408,7 @@ fn hello_frame(version_min: u16, version_max: u16, features: u64) -> Vec<u8> {
 }
 
 /// A frame around `body`.
-pub fn framed(body: &[u8]) -> Vec<u8> {
+pub(crate) fn framed(body: &[u8]) -> Vec<u8> {
     let mut frame = (body.len() as u32).to_le_bytes().to_vec();
     frame.extend(body);
     frame

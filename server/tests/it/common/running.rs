@@ -14,7 +14,7 @@ use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::stats::Snapshot;
 use tokio::sync::oneshot;
 
-pub fn config() -> Config {
+pub(crate) fn config() -> Config {
     Config {
         server_index: 0,
         map: PartitionMap::fixed(256, 1).unwrap(),
@@ -31,7 +31,7 @@ pub fn config() -> Config {
     }
 }
 
-pub fn runtime() -> tokio::runtime::Runtime {
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -39,7 +39,7 @@ pub fn runtime() -> tokio::runtime::Runtime {
 }
 
 /// A running server and its handle.
-pub struct Running {
+pub(crate) struct Running {
     pub address: SocketAddr,
     pub handle: Handle,
     stop: oneshot::Sender<()>,
@@ -47,7 +47,7 @@ pub struct Running {
 }
 
 impl Running {
-    pub fn start<X: Executor>(
+    pub(crate) fn start<X: Executor>(
         listener: TcpListener,
         config: Config,
         executor: impl FnOnce(Arc<SharedMap>) -> X + Send + 'static,
@@ -70,13 +70,13 @@ impl Running {
     }
 
     /// Tells the server to stop, and does not wait.
-    pub fn stopping(self) -> JoinHandle<Snapshot> {
+    pub(crate) fn stopping(self) -> JoinHandle<Snapshot> {
         self.stop.send(()).unwrap();
         self.server
     }
 
     /// Stops the server and returns its totals.
-    pub fn stop(self) -> Snapshot {
+    pub(crate) fn stop(self) -> Snapshot {
         self.stopping().join().unwrap()
     }
 }

@@ -78,7 +78,7 @@ impl ClosedConnection {
 }
 
 /// Called for every connection that ends, on the consensus thread. It must not block.
-pub type OnClosed = Arc<dyn Fn(ClosedConnection) + Send + Sync>;
+pub(crate) type OnClosed = Arc<dyn Fn(ClosedConnection) + Send + Sync>;
 
 /// The identity of a node towards its peers.
 #[derive(Clone)]
