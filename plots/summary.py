@@ -1,4 +1,4 @@
-"""The keys of a run's summary.json that Python reads. bench/report/src/files/summary.rs defines the file."""
+"""The keys of a run's summary.json that Python reads. bench/report/src/formats/summary.rs defines the file."""
 
 from __future__ import annotations
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from pathlib import Path
 
 from support import CHECKOUT
 
 PAGES = sorted(f"docs/{page.name}" for page in (CHECKOUT / "docs").glob("*.md"))
-DOCUMENTS = ("README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "bench/RESULTS.md", *PAGES)
+DOCUMENTS = ("README.md", "ARCHITECTURE.md", "DECISIONS.md", "EXTENDING.md", "CHANGELOG.md", "CONTRIBUTING.md", "bench/RESULTS.md", *PAGES)
 STARTS = ("./run-cluster.sh", "sudo ./run-", "./run-study.sh", "./test.sh", "cargo ", "target/release/", "bench/")
 STARTS += (".venv/bin/python ", "batchkv-client ", "batchkv-server ", "batchkv-admin ", "batchkv-bench ", "batchkv ", "pip install git+")
 # Lines that start servers and use them, as a user types them; the lines of a page are executed together.
@@ -18,7 +19,7 @@ FENCED = re.compile(r"^```(\w*)\n(.*?)^```", re.DOTALL | re.MULTILINE)
 SHELLS = ("", "sh", "bash", "shell", "console")
 
 
-def commands(names: Iterable[str] = DOCUMENTS) -> list[str]:
+def commands(names: Iterable[str | Path] = DOCUMENTS) -> list[str]:
     """The commands of this project in the documents' code lines and code spans, each once."""
     found: list[str] = []
     for name in names:
@@ -38,7 +39,7 @@ def code_lines(text: str) -> list[str]:
     return [line for line in lines if line]
 
 
-def fenced_block(name: str, language: str, containing: str = "") -> str:
+def fenced_block(name: str | Path, language: str, containing: str = "") -> str:
     """The only such block of a document."""
     blocks = FENCED.findall((CHECKOUT / name).read_text(encoding="utf-8"))
     (found,) = (block for kind, block in blocks if kind == language and containing in block)

@@ -11,7 +11,9 @@ from pathlib import Path
 
 from support import CHECKOUT
 
-(VERSION,) = re.findall(r'^version = "(.+)"$', (CHECKOUT / "Cargo.toml").read_text(encoding="utf-8"), re.MULTILINE)
+MANIFEST = (CHECKOUT / "Cargo.toml").read_text(encoding="utf-8")
+(VERSION,) = re.findall(r'^version = "(.+)"$', MANIFEST, re.MULTILINE)
+(RELEASED_COMMIT,) = re.findall(r'^released-commit = "(.+)"$', MANIFEST, re.MULTILINE)
 
 
 def output_of(*words: object, cwd: Path = CHECKOUT, code: int = 0, env: dict[str, str] | None = None) -> str:

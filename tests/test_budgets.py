@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 from confinement import Confinement, why_not
-from logged_servers import LONE_MEMBER, Server, Servers, wait_until
+from logged_servers import LONE_MEMBER, Server, Servers, exclusive_address, wait_until
 from nemesis_budgets import Trial
 from support import CHECKOUT, NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, run
-from test_full_disk import disk, fill, put
+from test_full_disk import disk, fill
 from test_redis_clients import Peer, encode
 
 pytestmark = pytest.mark.full
@@ -54,32 +54,47 @@ def test_a_small_disk_takes_any_number_of_overwrites_and_always_deletes(servers:
         assert put_until_full(server, range(5000)) > 700
         assert "disk full" in run("batchkv-admin", "--hosts", server.host, "status")
         wait_until("the flush", lambda: server.ask("FLUSHALL") == OK)
-        wait_until("room", lambda: server.ask("SET", 0, VALUE) == OK)
+        wait_until("a put", lambda: server.ask("SET", 0, VALUE) == OK)
         assert "no checkpoint was written" not in server.log.read_text()
 
 
 @needs_root
-def test_a_directory_that_release_0_1_1_has_wedged_recovers(servers: Servers, tmp_path: Path) -> None:
-    released = subprocess.check_output([CHECKOUT / "tests/released-server.sh", "365a309a"], text=True).strip()
-    step = re.search(r"^    (cp DIR/journal.*)$", (CHECKOUT / "docs/upgrades.md").read_text(), re.M)[1]
+def test_a_log_that_has_filled_its_disk_recovers_by_the_manual(servers: Servers, tmp_path: Path) -> None:
+    step = re.search(r"^    (cp DIR/journal.*)$", (CHECKOUT / "docs/records-on-disk.md").read_text(), re.M)[1]
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
-    with disk(tmp_path / "disk", "400m") as (seen, _), Servers(elsewhere, Path(released), ports=()) as old_servers:
+    with disk(tmp_path / "disk", "400m") as (seen, _):
         data = seen / "data"
-        old = old_servers.start("--data-dir", data)
-        # No checkpoint can be written under this name, as if each had been too slow.
+        first = servers.start("--data-dir", data)
+        # No checkpoint can be written under this name, so all records stay in the log.
         (data / "image.new").mkdir()
-        load = f"--mix=update=1 --records=1000 --value-bytes={len(VALUE)} --in-flight=16 --operations=4000".split()
-        subprocess.run([PROGRAMS / "batchkv-client", "--hosts", old.host, *load, *NO_TIME_LIMIT], capture_output=True, check=False)
-        assert "disk is full" in put(old.host, "refused")
-        old.kill()
+        assert set(puts(first, (number % 100 for number in range(1000)))) == {OK}
+        first.kill()
         (data / "image.new").rmdir()
+        # Servers up to 0.1.1 could fill the disk with their log. The filler stands for the rest of such a log.
+        filler = fill(seen)
         subprocess.run(step.replace("/OTHER", str(elsewhere)).replace("DIR", str(data)), shell=True, check=True)
         server = servers.start("--data-dir", data)
         wait_until("a checkpoint", lambda: not any(file.is_symlink() for file in data.iterdir()))
-        assert server.ask("SET", "new", VALUE) == OK
+        filler.unlink()
+        wait_until("a put", lambda: server.ask("SET", "new", VALUE) == OK)
         server.kill()
-        assert servers.start("--data-dir", data).ask("DBSIZE") == b":1001\r\n"
+        assert servers.start("--data-dir", data).ask("DBSIZE") == b":101\r\n"
+
+
+@pytest.mark.parametrize("kind", ["single", "member"])
+def test_records_above_the_memory_limit_are_whole_and_take_puts_under_a_higher_one(servers: Servers, tmp_path: Path, kind: str) -> None:
+    """A release whose default limit was higher may have stored them."""
+    flags = ("--data-dir", tmp_path / "data", "--sync=none", *KINDS[kind])
+    first = servers.start(*flags, listen=exclusive_address())
+    assert set(puts(first, range(600))) == {OK}
+    first.process.terminate()
+    first.process.wait()
+    full = servers.start(*flags, "--max-memory=32MiB", listen=first.host)
+    assert full.pipeline(f"STRLEN {key}" for key in range(600)) == 600 * [b":100000\r\n"]
+    wait_until("a refusal", lambda: b"raise --max-memory" in full.ask("SET", "new", VALUE))
+    full.kill()
+    assert set(puts(servers.start(*flags, "--max-memory=128MiB", listen=first.host), ["new"])) == {OK}
 
 
 def test_a_cache_restarts_in_the_memory_in_which_it_ran(servers: Servers, tmp_path: Path) -> None:

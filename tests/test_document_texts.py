@@ -11,12 +11,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from documents import fenced_block
+from documents import DOCUMENTS, fenced_block
 from source_trees import packages
 from support import CHECKOUT
 
 PAGES = sorted((CHECKOUT / "docs").glob("*.md"))
-DOCUMENTS = (*(CHECKOUT / name for name in ("README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "bench/RESULTS.md")), *PAGES)
 LINE_CHARACTERS_MAX = 140
 PICTURE_BYTES_MAX = 80_000
 # Directories that programs create.
@@ -24,7 +23,7 @@ MADE = (".cache", ".venv", "build", "dist", "logs", "studies", "target")
 SOURCE_PATH = re.compile(r"/(src|tests)/|\.(rs|py|sh)$")
 UNIT = CHECKOUT / "docs" / "batchkv-server.service"
 
-each_document = pytest.mark.parametrize("document", DOCUMENTS, ids=lambda path: path.name)
+each_document = pytest.mark.parametrize("document", [CHECKOUT / name for name in DOCUMENTS], ids=lambda path: path.name)
 
 
 def anchors(document: Path) -> set[str]:

@@ -149,7 +149,7 @@ def measurement(command: str, _tmp_path: Path) -> None:
 
 
 def crate(command: str, _tmp_path: Path) -> None:
-    """The crate is there; tests/test_crates.py packages it."""
+    """The crate is there; tests/test_release.py compiles programs with it."""
     assert shlex.split(command)[2] in packages(CHECKOUT)
 
 
@@ -221,6 +221,10 @@ def is_slow(command: str) -> bool:
     "command", [pytest.param(each, marks=[pytest.mark.full] if is_slow(each) else []) for each in commands() if each not in readme_runs()]
 )
 def test_a_command_of_the_documents_works(command: str, tmp_path: Path) -> None:
+    execute(command, tmp_path)
+
+
+def execute(command: str, tmp_path: Path) -> None:
     known = [start for start in KNOWN if command.startswith(start)]
     assert known, f"no test runs {command!r}: add it to KNOWN"
     KNOWN[max(known, key=len)](command, tmp_path)
@@ -371,17 +375,20 @@ def test_configuration_files_are_valid(tmp_path: Path) -> None:
 
 
 def test_flags_of_the_documents_exist(tmp_path: Path) -> None:
-    """Each code span that begins with a flag names a flag of a program or a script."""
+    assert unknown_flags([CHECKOUT / name for name in DOCUMENTS], tmp_path) == {}
+
+
+def unknown_flags(documents: list[Path], tmp_path: Path) -> dict[str, set[str]]:
+    """For each document, the flags at the start of a code span that no program or script has. `tmp_path` must be empty."""
     for name in NAMES:
         if name != "bench":
             run(PROGRAMS / f"batchkv-{name}", "man", tmp_path)
     texts = [page.read_text().replace("\\-", "-") for page in tmp_path.iterdir()]
-    texts += [help_text(script) for script in ("./run-cluster.sh", "./run-study.sh", "./test.sh", "bench/link-limit.sh")]
+    texts += [help_text(script) for script in ("./run-cluster.sh", "./run-study.sh", "./test.sh")]
     texts += [help_text("./run-study.sh", command) for command in OWN_FLAGS]
     texts.append(help_text(PROGRAMS / "batchkv-bench", "library-load"))
     known = set(re.findall(r"--[a-z][a-z-]+", " ".join(texts)))
     # Each switch has its opposite.
     known |= {flag.replace("--", "--no-", 1) for flag in known}
-    for name in DOCUMENTS:
-        spans = re.findall(r"`(--[a-z][a-z-]+)", (CHECKOUT / name).read_text(encoding="utf-8"))
-        assert sorted(set(spans) - known) == [], name
+    unknown = {path.name: set(re.findall(r"`(--[a-z][a-z-]+)", path.read_text(encoding="utf-8"))) - known for path in documents}
+    return {name: flags for name, flags in unknown.items() if flags}

@@ -28,7 +28,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} has no room for writes."
+          summary: "The disk of {{ $labels.instance }} has no space for writes."
           description: Free space on the file system of --data-dir. The server then continues by itself.
       - alert: BatchkvDiskFailed
         expr: batchkv_server_disk_failed > 0

@@ -12,7 +12,7 @@
 //! - `... -- single-gets`: gets that many tasks ask for one by one, beside batches of library and driver. Needs that build too.
 //! - `... -- serving`: session and engine without sockets, both engines.
 //! - `cargo bench -p batchkv-bench`: codec, store and sampler, function by function.
-//! - `bench/link-limit.sh`: the whole system compared with the mover on a shaped link; `./run-study.sh stores`: with other stores.
+//! - `./run-study.sh stores`: the whole system compared with other stores.
 
 mod ceilings;
 mod consensus_rounds;
