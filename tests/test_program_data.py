@@ -12,6 +12,7 @@ import pytest
 from logged_servers import Servers
 from support import BY_COUNT, CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, Launcher, programs_absent, run
 
+from bench.launcher.command_line.arguments import parse
 from bench.launcher.common.flag_words import label_of
 from bench.launcher.programs import client_defaults, queries
 from bench.launcher.study.compare_study.compare import Compare
@@ -114,3 +115,14 @@ def test_a_wrong_flag_ends_a_study_with_one_message(study: str, tmp_path: Path) 
     )
     (message,) = done.stderr.splitlines()
     assert done.returncode == 2 and "the nearest flag is --records" in message
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "latin-1"])
+def test_launcher_and_client_read_the_same_properties_from_a_file(tmp_path: Path, encoding: str) -> None:
+    """The launcher parses the file itself, because a dry run and a run on Kubernetes have no client on this machine."""
+    file = tmp_path / "workload"
+    text = "# café\\\r\nrecordcount : 1\\\r\n  234\r  ! fieldcount=7\nfield\\u006cength\t17 \nthreadcount=3\nthreadcount = 5\\"
+    file.write_bytes(text.encode(encoding))
+    from_file = json.loads(run("batchkv-client", "-P", file, *queries.PRINT_SETTINGS))
+    assert "over 1234 records" in from_file["workload"]["line"]
+    assert json.loads(run("batchkv-client", *parse(["-P", str(file)]).client_args, *queries.PRINT_SETTINGS)) == from_file

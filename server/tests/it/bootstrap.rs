@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use crate::common::cluster::{bootstrap, is_whole, kill, until};
 use crate::common::running::{config, runtime};
-use crate::common::{Server, TIMEOUT, directory};
+use crate::common::{Peer, Server, TIMEOUT, directory};
 use batchkv_cluster::node::JoinMode;
 use batchkv_consensus::LeaderCheck;
+use batchkv_protocol::control::FEATURE_UPDATES;
+use batchkv_protocol::join::NEWCOMER;
+use batchkv_protocol::{Control, Hello, SendBuffer};
 use batchkv_server::{Membership, run_member};
 use tokio::sync::oneshot;
 
@@ -161,4 +164,20 @@ fn a_member_comes_back_by_the_same_line_wherever_it_listens() {
     });
     assert_eq!((after.cluster, after.servers.len()), (before.cluster, 1));
     assert_eq!(after.servers[0].id, before.servers[0].id);
+}
+
+#[test]
+fn a_member_greets_a_newcomer_only_if_it_offers_updates() {
+    let member = bootstrap("1");
+    let greet = |features| {
+        let mut hello = SendBuffer::default();
+        Hello::new(NEWCOMER, features).write(&mut hello);
+        let mut newcomer = Peer::silent(member.address);
+        newcomer.send(hello.pending());
+        newcomer
+    };
+    let refusal = greet(!FEATURE_UPDATES).receive_error();
+    assert!(refusal.contains("too old to join"), "{refusal}");
+    let answer = greet(FEATURE_UPDATES).receive_control();
+    assert!(matches!(answer, Control::ServerHello(_)), "{answer:?}");
 }
