@@ -28,6 +28,7 @@ use records::Records;
 
 /// The code that the test in `server/gateway/generator` generates from `proto/batchkv/v1/raw_kv.proto`.
 #[allow(clippy::enum_variant_names, reason = "the fields of a oneof name them")]
+#[allow(unreachable_pub, reason = "the generator makes every item public")]
 mod generated {
     include!("../generated/batchkv.v1.rs");
 
