@@ -44,7 +44,7 @@ class Confinement(ExitStack):
         return ["sh", "-c", 'echo 0 > "$0/cgroup.procs" && exec "$@"', str(self.group)] if self.group else []
 
     def fill_disk(self) -> Path:
-        """Returns the file that takes all free room."""
+        """Returns the file that takes all free space."""
         filler = self.disk / "filler"
         with filler.open("wb") as file, suppress(OSError):
             os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(self.disk).total)

@@ -40,7 +40,7 @@ def exclusive_address() -> str:
 def catch_up_writes_max(partitions: int) -> int:
     """How often a member of an idle cluster may write each record until it is current.
 
-    Each partition may arrive twice, and a checkpoint may follow each arrival. Two more checkpoints may make room.
+    Each partition may arrive twice, and a checkpoint may follow each arrival. Two more checkpoints may free disk space.
     """
     return 2 + 2 * partitions + 2
 

@@ -79,7 +79,7 @@ class Trial(ExitStack):
 
     def run(self) -> str:
         """Returns the peaks as text."""
-        # Only a larger disk can show a peak above the formula. Members with few partitions would use that room, and must do without it.
+        # Only a larger disk can show a peak above the formula. Members with few partitions would use that space, and must do without it.
         is_exact = self.is_cluster and self.partitions < max(PARTITIONS)
         sizes = (self.container_mib, self.formula_mib if is_exact else 2 * self.formula_mib)
         self.places = [self.enter_context(Confinement(self.logs / f"disk-{number}", *sizes)) for number in range(3 if self.is_cluster else 1)]

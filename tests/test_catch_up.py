@@ -106,7 +106,7 @@ def test_a_member_catches_up_after_short_values_have_replaced_long_ones(cluster:
     # The first puts may be refused until a checkpoint has freed the long values.
     records = 0
     while records < long_records * 8:
-        wait_until("room for puts", lambda key=records: cluster.put([key]))
+        wait_until("space for puts", lambda key=records: cluster.put([key]))
         records += 1 + cluster.put(range(records + 1, 320 * 16))
     cluster.restart_victim()
     cluster.check_catch_up(records)

@@ -22,8 +22,8 @@ from bench.launcher.machines.preflight import local_ports
 # A small disk has space for the writes that wait while the disk is full, which become one segment of the log, and for
 # more after it. A large disk has space for all writes.
 SMALL, LARGE = "1g", "4g"
-NO_ROOM = "there is no room on the disk for another segment of the log"
-ROOM_AGAIN = "there is room on the disk again"
+NO_SPACE = "there is no space on the disk for another segment of the log"
+SPACE_AGAIN = "there is space on the disk again"
 # Fills a segment within seconds.
 LOAD = ("--mix", "update=1", "--value-bytes", "4000", "--records", "20000", "--batch-size", "512")
 
@@ -66,9 +66,9 @@ def fill(disk: Path) -> Path:
             return filler
 
 
-def wait_until_there_is_room(said: Path) -> None:
+def wait_until_there_is_space(said: Path) -> None:
     end = time.monotonic() + RUN_SECS_MAX
-    while (text := said.read_text()).rfind(NO_ROOM) > text.rfind(ROOM_AGAIN):
+    while (text := said.read_text()).rfind(NO_SPACE) > text.rfind(SPACE_AGAIN):
         assert time.monotonic() < end, text
         time.sleep(0.05)
 
@@ -85,9 +85,9 @@ def test_a_cluster_serves_while_a_members_disk_is_full(tmp_path: Path) -> None:
         filler = fill(disk)
         load = (*LOAD, "--tasks", "4", "--secs", "5", "--output", tmp_path / "result")
         run("batchkv-client", "--hosts", first, *load)
-        assert NO_ROOM in said.read_text()
+        assert NO_SPACE in said.read_text()
         filler.unlink()
-        wait_until_there_is_room(said)
+        wait_until_there_is_space(said)
         until(first, "a whole cluster", is_whole)
         run("batchkv-client", "put", "1", "--hosts", first, "after")
         assert run("batchkv-client", "get", "1", "--hosts", first) == "after"

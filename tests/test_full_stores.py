@@ -16,7 +16,7 @@ def used_bytes(server: Server) -> int:
 
 
 def nearly_full_member(servers: Servers) -> Server:
-    """It has room for one value of 3,000 bytes, but not for two."""
+    """It has memory for one value of 3,000 bytes, but not for two."""
     member = servers.start(*LONE_MEMBER, "--max-memory=4MiB")
     assert member.ask("SET", "spare", "v" * 4000) == OK
     for value_bytes in (100_000, 10_000, 1000):

@@ -26,7 +26,7 @@ def store(server: Server, keys: range, value_bytes: int = 1024) -> int:
 @pytest.mark.full
 @pytest.mark.parametrize("engine", ["partitioned", "dashmap"])
 @pytest.mark.parametrize("has_disk", [False, True])
-def test_reads_take_no_room_and_their_etags_last(servers: Servers, tmp_path: Path, engine: str, has_disk: bool) -> None:
+def test_reads_take_no_memory_and_their_etags_last(servers: Servers, tmp_path: Path, engine: str, has_disk: bool) -> None:
     def start(name: str) -> Server:
         disk = [f"--data-dir={tmp_path / name}", "--sync=none"] if has_disk else []
         return servers.start("--max-memory=4MiB", "--threads=1", f"--engine={engine}", *disk)
@@ -48,7 +48,7 @@ def test_reads_take_no_room_and_their_etags_last(servers: Servers, tmp_path: Pat
 
 
 @pytest.mark.full
-def test_the_holes_of_a_few_reads_take_no_room_from_other_sizes(servers: Servers) -> None:
+def test_the_holes_of_a_few_reads_take_no_memory_from_other_sizes(servers: Servers) -> None:
     def puts_after_reading(keys: range) -> int:
         server = servers.start("--max-memory=4MiB", "--threads=1")
         store(server, range(3200))

@@ -11,8 +11,8 @@ use batchkv_protocol::{
 };
 use batchkv_server::budget::Budget;
 use batchkv_server::executor::ImmediateExecutor;
-use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
 use batchkv_server::executor::shared_map::SharedMap;
+use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
 use batchkv_store::Dashmap;
 
 const MAX_MEMORY_BYTES: Option<u64> = Some(1 << 20);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use batchkv_protocol::PartitionMap;
 use batchkv_server::dispatch::Dispatcher;
 use batchkv_server::executor::ImmediateExecutor;
-use batchkv_server::resp::{Bytes, Session};
-use batchkv_server::native::session::{Progress, WindowBuffer};
 use batchkv_server::executor::shared_map::SharedMap;
+use batchkv_server::native::session::{Progress, WindowBuffer};
+use batchkv_server::resp::{Bytes, Session};
 use batchkv_server::stats::Stats;
 use batchkv_store::Dashmap;
 

@@ -116,7 +116,8 @@ trait ObservedExecutor: Send + Sync {
 
 impl<X: Executor> ObservedExecutor for X {
     fn complete(&self, counters: Snapshot) -> Snapshot {
-        let is_full = |max_bytes| memory_limit::is_full(self.room_bytes(max_bytes), max_bytes);
+        let is_full =
+            |max_bytes| memory_limit::is_full(self.free_memory_bytes(max_bytes), max_bytes);
         Snapshot {
             usage: self.usage(),
             evicted: self.evictor().map_or(0, Evictor::evicted),

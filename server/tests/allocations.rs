@@ -63,7 +63,7 @@ fn request(map: &PartitionMap, first: u64, puts_every: u64) -> Vec<u8> {
         let fits = if (at as u64).is_multiple_of(puts_every) {
             writer
                 .put(partition, 1, key, 128)
-                .map(|room| room.fill(at as u8))
+                .map(|target| target.fill(at as u8))
                 .is_some()
         } else {
             writer.get(partition, 1, key)

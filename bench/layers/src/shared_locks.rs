@@ -17,7 +17,7 @@ use batchkv_store::{
 use batchkv_workload::{KeyBuf, KeyStyle};
 
 const RECORDS: u64 = 1_000_000;
-/// The limit of the full cache has room for about a quarter of the records.
+/// The limit of the full cache holds about a quarter of the records.
 const CACHE_BYTES_PER_RECORD: u64 = 64;
 const VALUE: [u8; 1000] = [7; 1000];
 
@@ -136,7 +136,7 @@ fn count(executor: &impl Executor, load: Load<'_>, threads: u64, records: Range<
             // All threads advance together, as they would on their own cores.
             barrier.wait();
         }
-        assert_eq!(counters.refused, 0, "each operation has room");
+        assert_eq!(counters.refused, 0, "each operation fits");
         shared_lock_acquisitions()
     };
     thread::scope(|scope| {

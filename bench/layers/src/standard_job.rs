@@ -140,8 +140,10 @@ pub fn write_request(steps: &[Step], out: &mut SendBuffer) {
     while let Some(step) = steps.get(at) {
         let key = wire_key(&step.key);
         let fits = if step.is_put {
-            let room = writer.put(step.partition, 1, key, VALUE.len());
-            room.map(|room| room.copy_from_slice(&VALUE)).is_some()
+            let target = writer.put(step.partition, 1, key, VALUE.len());
+            target
+                .map(|target| target.copy_from_slice(&VALUE))
+                .is_some()
         } else {
             writer.get(step.partition, 1, key)
         };

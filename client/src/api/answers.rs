@@ -425,7 +425,7 @@ impl RequestOutcomes {
         self.kept_from(index)[0] = OwnedOutcome::Value { at, bytes };
     }
 
-    /// Makes room for all values when the first one comes, for operation `index`: values often have similar lengths.
+    /// Reserves capacity for all values when the first one comes, for operation `index`: values often have similar lengths.
     #[inline]
     fn reserve(&mut self, index: usize, value_bytes: usize) {
         if self.values.is_empty() {

@@ -92,7 +92,7 @@ impl Batch {
         Self::default()
     }
 
-    /// An empty batch with room for this many operations, whose keys and values have `bytes` together. Large batches are then
+    /// An empty batch with capacity for this many operations, whose keys and values have `bytes` together. Large batches are then
     /// filled faster. They may still get larger.
     ///
     /// ```
@@ -387,7 +387,7 @@ impl Batch {
         self.contents = BatchContents::default();
     }
 
-    /// An empty batch with room for what this one holds.
+    /// An empty batch with capacity for what this one holds.
     pub(crate) fn empty_of_same_size(&self) -> Self {
         Self::with_capacity(self.entries.len(), self.bytes.len())
     }

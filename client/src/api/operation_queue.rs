@@ -84,7 +84,7 @@ impl OperationQueue {
 }
 
 impl QueueState {
-    /// Takes the open batch. The next one has room for as much.
+    /// Takes the open batch. The next one has the same capacity.
     fn take(&mut self) -> (Batch, Arc<SharedAnswers>) {
         let next = self.open.empty_of_same_size();
         let batch = std::mem::replace(&mut self.open, next);

@@ -19,7 +19,7 @@ static FREE: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
 pub(crate) struct ValueBuffer(Vec<u8>);
 
 impl ValueBuffer {
-    /// An empty buffer with room for about `bytes`.
+    /// An empty buffer with capacity for about `bytes`.
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         let bytes = bytes.min(REUSED_BYTES_MAX);
         let reused = (bytes >= REUSED_BYTES_MIN).then(|| free().pop());

@@ -64,7 +64,7 @@ pub(super) fn split(
     partitioning: Partitioning,
 ) -> (Vec<PartitionBatch>, Vec<AnswerSlot>) {
     let (partitions, written) = (partitioning.partitions() as usize, WrittenKeys::of(batch));
-    let room = batch.encoded_bytes_min() * 9 / 8 / partitions;
+    let capacity = batch.encoded_bytes_min() * 9 / 8 / partitions;
     let mut parts: Vec<PartitionBatch> = Vec::new();
     // The last part of each lane; at first one that does not exist.
     let mut last_parts = vec![u32::MAX; 2 * partitions];
@@ -78,7 +78,13 @@ pub(super) fn split(
         let is_plain_get = batch.kind(index) == OperationKind::Get && !batch.has_versions();
         let part = parts.get_mut(*last as usize).filter(|_| is_plain_get);
         if !part.is_some_and(|part| part.operations.try_push_get(key)) {
-            *last = push(&mut parts, *last as usize, (batch, index), partition, room);
+            *last = push(
+                &mut parts,
+                *last as usize,
+                (batch, index),
+                partition,
+                capacity,
+            );
         }
         *slot = AnswerSlot {
             reply: *last,
@@ -89,20 +95,20 @@ pub(super) fn split(
 }
 
 /// Adds an operation of the batch to the `last` part of its lane, or to a new part. Returns the part's number. Only the first
-/// part of a lane gets `room` in advance: later ones may stay short.
+/// part of a lane gets the `capacity` in advance: later ones may stay short.
 #[inline(never)]
 fn push(
     parts: &mut Vec<PartitionBatch>,
     mut last: usize,
     (batch, index): (&Batch, usize),
     partition: u32,
-    room: usize,
+    capacity: usize,
 ) -> u32 {
     let (operation, versions) = (batch.operation(index), batch.has_version(index));
-    let has_room = |part: &PartitionBatch| {
+    let can_take_operation = |part: &PartitionBatch| {
         part.group_kind.versions == versions && fits(part.operations.bytes() + operation.bytes())
     };
-    if !parts.get(last).is_some_and(has_room) {
+    if !parts.get(last).is_some_and(can_take_operation) {
         let previous = (last < parts.len()).then_some(last);
         last = parts.len();
         if let Some(previous) = previous {
@@ -110,7 +116,7 @@ fn push(
         }
         parts.push(PartitionBatch {
             group_kind: GroupKind::new(partition, versions),
-            operations: EncodedOperations::with_capacity(previous.map_or(room, |_| 0)),
+            operations: EncodedOperations::with_capacity(previous.map_or(capacity, |_| 0)),
             others: Vec::new(),
             previous,
             next: None,

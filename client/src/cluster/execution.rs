@@ -35,7 +35,7 @@ struct Progress {
 pub(super) struct DuePart {
     execution: Arc<Execution>,
     at: usize,
-    /// The operations that are left, once a server has refused the part's other writes for lack of room, and that refusal.
+    /// The operations that are left, once a server has refused the part's other writes for lack of memory or disk space, and that refusal.
     remainder: Option<Box<(PartitionBatch, Refusal)>>,
 }
 

@@ -95,8 +95,8 @@ const ANSWER_TIME_MIN: Duration = Duration::from_secs(5);
 ///     }
 ///
 ///     fn write(&mut self, _index: usize, frame: &mut RequestWriter<'_>) -> bool {
-///         let room = frame.put(self.partition, self.epoch, b"fruit", 5);
-///         room.map(|room| room.copy_from_slice(b"apple")).is_some()
+///         let buffer = frame.put(self.partition, self.epoch, b"fruit", 5);
+///         buffer.map(|buffer| buffer.copy_from_slice(b"apple")).is_some()
 ///     }
 ///
 ///     fn answer(&mut self, _index: usize, answer: Answer<'_>) -> Result<(), AnswerMismatch> {

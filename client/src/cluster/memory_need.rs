@@ -10,7 +10,7 @@ const PUT_BYTES_MIN: usize = 64;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MemoryNeed {
     Read,
-    /// Any write that stores no value. Only a disk without any room refuses it.
+    /// Any write that stores no value. Only a disk without any free space refuses it.
     Delete,
     /// Puts of similar lengths are equal, so that a group is resent only a few times.
     Put {

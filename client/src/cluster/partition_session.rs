@@ -18,7 +18,7 @@ pub(super) struct PartitionSession {
     /// Groups that wait for a number get this lock in the order of their arrival.
     queue: tokio::sync::Mutex<()>,
     /// Wakes the group that has the lock.
-    room: Notify,
+    free_number: Notify,
 }
 
 /// A partition remembers the answers to unsettled groups up to a number of bytes, which the client does not know. So each
@@ -102,7 +102,7 @@ impl PartitionSession {
     pub(super) async fn wait_for_number(&self, numbered: &mut Option<(u64, u64)>) {
         let _first = self.queue.lock().await;
         while self.numbers().take(numbered) == Err(NoNumber::Full) {
-            self.room.notified().await;
+            self.free_number.notified().await;
         }
     }
 
@@ -118,7 +118,7 @@ impl PartitionSession {
     /// The partition has opened a session with this name.
     pub(super) fn open(&self, name: u64) {
         self.numbers().session = Some(ClientSession::new(name));
-        self.room.notify_one();
+        self.free_number.notify_one();
     }
 
     /// The session of a group with this number has expired. The group gets a number of the next session.
@@ -130,7 +130,7 @@ impl PartitionSession {
             numbers.session = None;
         }
         drop(numbers);
-        self.room.notify_one();
+        self.free_number.notify_one();
     }
 
     /// The group with this number will not be sent again.
@@ -150,10 +150,10 @@ impl PartitionSession {
             session.settle(number);
         }
         drop(numbers);
-        self.room.notify_one();
+        self.free_number.notify_one();
     }
 
-    /// The partition had no room for another group.
+    /// The partition had no free number for another group.
     pub(super) fn set_busy(&self) {
         let mut numbers = self.numbers();
         let groups = numbers.groups_max.min(numbers.groups as f64);
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
     use std::task::{Context, Waker};
 
-    /// Takes numbers for new groups until there is no room.
+    /// Takes numbers for new groups until none is free.
     fn take_all(session: &PartitionSession) -> Vec<Option<(u64, u64)>> {
         let take = || {
             let mut numbered = None;

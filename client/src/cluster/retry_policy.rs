@@ -3,7 +3,7 @@
 //! 1. A group that may have taken effect is resent with the same number only. A group that certainly did not may get another one.
 //! 2. A group is settled as soon as one of its sendings is answered. Refusals that pass, and other owners, are no answers.
 //! 3. At the deadline, a group that may have taken effect is unknown. For any other group the last refusal stands.
-//! 4. A server without room refuses a group before it looks up the number. That says nothing about an earlier sending.
+//! 4. A server that is full refuses a group before it looks up the number. That says nothing about an earlier sending.
 
 use batchkv_protocol::partition_map::Ownership;
 use batchkv_protocol::{Answer, Refusal};

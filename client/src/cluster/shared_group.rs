@@ -64,7 +64,7 @@ impl PartSender {
             };
             last = Some((kind, turn));
             let mut group = SharedGroup::new(self, turn, first);
-            while let Some(due) = parts.next_if(|due| group.has_room_for(due)) {
+            while let Some(due) = parts.next_if(|due| group.can_take(due)) {
                 group.add(due);
             }
             if !kind.only_reads {
@@ -84,8 +84,8 @@ pub(crate) struct SharedGroup {
     members: Vec<GroupMember>,
     /// The member that was used last.
     current: usize,
-    /// Number of operations that were refused for lack of memory or of room on disks, and the last such reason.
-    without_room: usize,
+    /// Number of operations that were refused for lack of memory or disk space, and the last such reason.
+    capacity_refusals: usize,
     reason: Refusal,
 }
 
@@ -105,14 +105,14 @@ impl SharedGroup {
             bytes: 0,
             members: Vec::new(),
             current: 0,
-            without_room: 0,
+            capacity_refusals: 0,
             reason: Refusal::OutOfMemory,
         };
         group.add(first);
         group
     }
 
-    fn has_room_for(&self, due: &DuePart) -> bool {
+    fn can_take(&self, due: &DuePart) -> bool {
         due.part().group_kind() == self.kind && fits(self.bytes + due.part().operations.bytes())
     }
 
@@ -140,12 +140,12 @@ impl SharedGroup {
 
     fn count_refusal(&mut self, refusal: Answer<'_>) {
         if let Answer::Refused(reason @ (Refusal::OutOfMemory | Refusal::DiskFull)) = refusal {
-            self.without_room += 1;
+            self.capacity_refusals += 1;
             self.reason = reason;
         }
     }
 
-    /// Ends a group that was refused for lack of room: the writes that need the most fail, and the rest is sent again.
+    /// Ends a group that was refused for lack of memory or disk space: the writes that need the most fail, and the rest is sent again.
     #[cold]
     fn resend_remainders(self) {
         let needs = self
@@ -273,7 +273,7 @@ impl PipelinedRequest for SharedGroup {
         if outcome.is_ok() && !self.kind.only_reads {
             self.sender.silence.note_answer(self.kind.partition);
         }
-        if self.without_room == self.operations() && !self.kind.only_reads {
+        if self.capacity_refusals == self.operations() && !self.kind.only_reads {
             return self.resend_remainders();
         }
         let end = |mut member: GroupMember| {

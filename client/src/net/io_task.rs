@@ -173,8 +173,8 @@ impl<X: PipelinedRequest> IoTask<X> {
     }
 
     fn read(&mut self, cx: &mut Context<'_>) -> Result<bool, Loss> {
-        let mut room = ReadBuf::new(self.receive.spare());
-        match Pin::new(&mut self.stream).poll_read(cx, &mut room) {
+        let mut read_buffer = ReadBuf::new(self.receive.spare());
+        match Pin::new(&mut self.stream).poll_read(cx, &mut read_buffer) {
             Poll::Pending => return Ok(false),
             Poll::Ready(Ok(())) => {}
             Poll::Ready(Err(error)) => {
@@ -182,7 +182,7 @@ impl<X: PipelinedRequest> IoTask<X> {
                 return Err(write_error.unwrap_or(Loss::Read(error)));
             }
         }
-        let bytes = room.filled().len();
+        let bytes = read_buffer.filled().len();
         if bytes == 0 {
             return Err(self.end_of_stream());
         }

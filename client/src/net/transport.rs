@@ -35,11 +35,11 @@ impl AsyncRead for Transport {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        read_buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Socket(socket) => Pin::new(socket).poll_read(cx, room),
-            Self::Pipe(pipe) => pinned(pipe).poll_read(cx, room),
+            Self::Socket(socket) => Pin::new(socket).poll_read(cx, read_buffer),
+            Self::Pipe(pipe) => pinned(pipe).poll_read(cx, read_buffer),
         }
     }
 }

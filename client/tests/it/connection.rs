@@ -39,8 +39,8 @@ impl PipelinedRequest for Echo {
         if index % 2 == 1 {
             return frame.get(partition, 1, &key);
         }
-        let room = frame.put(partition, 1, &key, VALUE_BYTES);
-        room.map(|room| room.fill(index as u8)).is_some()
+        let target = frame.put(partition, 1, &key, VALUE_BYTES);
+        target.map(|target| target.fill(index as u8)).is_some()
     }
 
     fn answer(&mut self, index: usize, answer: Answer<'_>) -> Result<(), AnswerMismatch> {

@@ -45,8 +45,8 @@ fn a_reference_is_its_value_where_references_were_asked_for() {
     let mut writer = AnswerWriter::begin(&mut out, 0).referring(Some(&mut seen));
     for operation in 0..2 {
         let group = 0;
-        let room = writer.value(Position { group, operation }, BYTES as usize);
-        room.unwrap().fill(7);
+        let target = writer.value(Position { group, operation }, BYTES as usize);
+        target.unwrap().fill(7);
         writer.refer(1);
     }
     writer.finish(true);

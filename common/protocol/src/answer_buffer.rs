@@ -182,8 +182,8 @@ impl AnswerBuffer {
 
     /// Adds an entry with these bytes, if it fits. `kind` gets their length.
     fn copy(&mut self, position: Position, bytes: &[u8], kind: fn(u32) -> AnswerKind) -> bool {
-        let room = self.push(position, kind(bytes.len() as u32), 0);
-        room.map(|room| room.copy_from_slice(bytes)).is_some()
+        let target = self.push(position, kind(bytes.len() as u32), 0);
+        target.map(|target| target.copy_from_slice(bytes)).is_some()
     }
 
     /// Extends the used bytes to `end`, and returns where the new ones begin.
@@ -285,8 +285,8 @@ impl AnswerSink for AnswerBuffer {
     fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool {
         let kind = match answer {
             Answer::Value(value) => {
-                let room = self.value(position, value.len());
-                return room.map(|room| room.copy_from_slice(value)).is_some();
+                let target = self.value(position, value.len());
+                return target.map(|target| target.copy_from_slice(value)).is_some();
             }
             Answer::Records(records) => {
                 return self.copy(position, records.as_bytes(), |bytes| AnswerKind::Records {
@@ -307,20 +307,20 @@ impl AnswerSink for AnswerBuffer {
             Answer::Opened { .. } => AnswerKind::Opened,
             Answer::StoredAs { .. } => AnswerKind::StoredAs,
         };
-        let Some(room) = self.push(position, kind, OWNERSHIP_BYTES - kind.bytes()) else {
+        let Some(target) = self.push(position, kind, OWNERSHIP_BYTES - kind.bytes()) else {
             return false;
         };
         match answer {
             Answer::WrongOwner(known) => {
-                let (owner, epoch) = room.split_at_mut(OWNER_BYTES);
+                let (owner, epoch) = target.split_at_mut(OWNER_BYTES);
                 owner.copy_from_slice(&known.owner.to_le_bytes());
                 epoch.copy_from_slice(&known.epoch.to_le_bytes());
             }
             Answer::Refused(reason) => {
-                room.copy_from_slice(&reason.number().unwrap_or(0).to_le_bytes())
+                target.copy_from_slice(&reason.number().unwrap_or(0).to_le_bytes())
             }
             Answer::Opened { session: number } | Answer::StoredAs { version: number } => {
-                room.copy_from_slice(&number.to_le_bytes())
+                target.copy_from_slice(&number.to_le_bytes())
             }
             _ => {}
         }

@@ -94,10 +94,10 @@ fn value_or_rewind(
     fill: impl FnOnce(&mut [u8]) -> bool,
 ) -> bool {
     let mark = answers.mark();
-    let Some(room) = answers.value(position, value_bytes) else {
+    let Some(target) = answers.value(position, value_bytes) else {
         return false;
     };
-    let is_valid = fill(room);
+    let is_valid = fill(target);
     if !is_valid {
         answers.rewind(mark);
     }

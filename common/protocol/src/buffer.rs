@@ -61,7 +61,7 @@ impl ReceiveBuffer {
     pub fn filled(&mut self, count: usize) {
         assert!(
             count <= self.bytes.len() - self.end,
-            "more was filled than there was room"
+            "more was filled than the buffer holds"
         );
         self.end += count;
         self.was_full = self.end == self.bytes.len();

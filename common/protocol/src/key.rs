@@ -59,17 +59,17 @@ impl<'a> Key<'a> {
         })
     }
 
-    /// Copies the key to the start of `room`. It may also overwrite the rest of the first word.
+    /// Copies the key to the start of `target`. It may also overwrite the rest of the first word.
     #[inline(always)]
-    pub(crate) fn copy_to(&self, room: &mut [u8]) {
+    pub(crate) fn copy_to(&self, target: &mut [u8]) {
         match self.bytes.len() {
-            ..=8 if room.len() >= WORD_BYTES => {
-                room[..WORD_BYTES].copy_from_slice(&self.word.to_le_bytes());
+            ..=8 if target.len() >= WORD_BYTES => {
+                target[..WORD_BYTES].copy_from_slice(&self.word.to_le_bytes());
             }
-            9..=16 => copy_ends::<8>(self.bytes, room),
-            17..=32 => copy_ends::<16>(self.bytes, room),
-            33..=64 => copy_ends::<32>(self.bytes, room),
-            key_bytes => room[..key_bytes].copy_from_slice(self.bytes),
+            9..=16 => copy_ends::<8>(self.bytes, target),
+            17..=32 => copy_ends::<16>(self.bytes, target),
+            33..=64 => copy_ends::<32>(self.bytes, target),
+            key_bytes => target[..key_bytes].copy_from_slice(self.bytes),
         }
     }
 
@@ -134,11 +134,11 @@ fn mask(count: usize) -> u64 {
 
 /// Copies `N` to `2 * N` bytes as two parts that may overlap.
 #[inline(always)]
-fn copy_ends<const N: usize>(bytes: &[u8], room: &mut [u8]) {
-    let room = &mut room[..bytes.len()];
+fn copy_ends<const N: usize>(bytes: &[u8], target: &mut [u8]) {
+    let target = &mut target[..bytes.len()];
     let last = bytes.len() - N;
-    room[..N].copy_from_slice(&bytes[..N]);
-    room[last..].copy_from_slice(&bytes[last..]);
+    target[..N].copy_from_slice(&bytes[..N]);
+    target[last..].copy_from_slice(&bytes[last..]);
 }
 
 /// Up to eight bytes as a word, padded with zeros. The word is built from overlapping parts.

@@ -18,7 +18,7 @@ pub struct StoreState {
     pub records: u64,
     /// Their memory.
     pub memory_bytes: u64,
-    /// Whether its disk has no room for more records.
+    /// Whether its disk has no space for more records.
     pub is_disk_full: bool,
     /// The ids of all such servers in its cluster.
     pub full_disks: Vec<u64>,

@@ -157,7 +157,7 @@ fn poll_receive<S: AsyncRead + AsyncWrite + Unpin>(
     plain: &mut ReadBuf<'_>,
 ) -> Poll<io::Result<usize>> {
     let mut space = [const { MaybeUninit::uninit() }; READ_BYTES];
-    // What has no room in `plain` would have to be copied.
+    // Bytes that do not fit into `plain` would have to be copied.
     let records = (plain.remaining() / PLAIN_BYTES).clamp(1, READ_BYTES / RECORD_BYTES);
     let mut sealed = ReadBuf::uninit(&mut space[..records * RECORD_BYTES]);
     ready!(Pin::new(&mut *socket).poll_read(context, &mut sealed))?;
@@ -186,7 +186,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for SecureStream<S> {
             if is_over || plain.filled().len() > before || plain.remaining() == 0 {
                 return Poll::Ready(Ok(()));
             }
-            // Answers of TLS itself, and bytes for which the socket had no room.
+            // Answers of TLS itself, and bytes that the socket did not take.
             if let Poll::Ready(sent) = poll_send(socket, session, context) {
                 sent?;
             }

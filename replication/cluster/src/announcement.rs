@@ -1,7 +1,7 @@
 //! The announcement: a message beside [gossip](crate::gossip), with the features, the free memory and the wall clock of its sender.
 //!
 //! ```text
-//! announcement := 0x80 | features: u64 | memory limit: u64 | room: u64 | wall clock: u64 | service report          little-endian
+//! announcement := 0x80 | features: u64 | memory limit: u64 | free memory: u64 | wall clock: u64 | service report          little-endian
 //! ```
 //!
 //! A receiver ignores bytes after the fields that it knows, so later versions can add fields after the service report.
@@ -17,10 +17,10 @@ pub(crate) const FEATURE_UPDATES: u64 = 2;
 /// The features of every member. Bit 1 says that it admits puts by the free memory of all replicas. Bit 4 says that no program
 /// without updates can return under its id, or join through it.
 pub(crate) const FEATURES: u64 = 1 | FEATURE_UPDATES | 4;
-/// No feature, but a state: the sender holds a partition twice while a snapshot replaces it, so its room is too low for the moment.
-/// A sender with a full disk sets it too, because its room does not follow the others' writes.
+/// No feature, but a state: the sender holds a partition twice while a snapshot replaces it, so its free memory is too low for the moment.
+/// A sender with a full disk sets it too, because its free memory does not follow the others' writes.
 pub(crate) const HAS_DUPLICATES: u64 = 8;
-/// Also states: its disk has no room for more records; and none for deletes either.
+/// Also states: its disk has no space for more records; and none for deletes either.
 pub(crate) const DISK_IS_FULL: u64 = 16;
 pub(crate) const LOG_IS_FULL: u64 = 32;
 
@@ -30,25 +30,26 @@ pub struct Announcement {
     /// A bit for each feature that the sender has.
     pub(crate) features: u64,
     /// `None` if its memory has no limit.
-    pub(crate) memory: Option<MemoryRoom>,
+    pub(crate) memory: Option<FreeMemory>,
     /// Its wall clock, in nanoseconds since 1970; `None` if the message ends before it.
     pub(crate) unix_nanos: Option<u64>,
 }
 
 /// A server's memory for records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MemoryRoom {
+pub struct FreeMemory {
     /// Its limit.
     pub max_bytes: u64,
     /// The bytes that puts may still take.
-    pub room_bytes: u64,
+    pub free_memory_bytes: u64,
 }
 
 impl Announcement {
     /// Encodes the message.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let memory = { self.memory }.map_or([UNLIMITED; 2], |it| [it.max_bytes, it.room_bytes]);
+        let memory =
+            { self.memory }.map_or([UNLIMITED; 2], |it| [it.max_bytes, it.free_memory_bytes]);
         let fields = [self.features, memory[0], memory[1]]
             .into_iter()
             .chain(self.unix_nanos);
@@ -61,10 +62,11 @@ impl Announcement {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (fields, _) = bytes.strip_prefix(&[FORMAT])?.as_chunks();
-        let [features, max_bytes, room_bytes] = fields.first_chunk()?.map(u64::from_le_bytes);
-        let memory = MemoryRoom {
+        let [features, max_bytes, free_memory_bytes] =
+            fields.first_chunk()?.map(u64::from_le_bytes);
+        let memory = FreeMemory {
             max_bytes,
-            room_bytes,
+            free_memory_bytes,
         };
         Some(Self {
             features,
@@ -81,9 +83,9 @@ mod tests {
 
     #[test]
     fn an_announcement_may_grow_and_is_no_gossip() {
-        let limited = MemoryRoom {
+        let limited = FreeMemory {
             max_bytes: 9,
-            room_bytes: 0,
+            free_memory_bytes: 0,
         };
         for (memory, unix_nanos) in [(None, Some(7)), (Some(limited), None)] {
             let features = FEATURES;

@@ -101,9 +101,9 @@ impl AppliedWrites<'_> {
                 answers.answer(position, Answer::StoredAs { version });
             }
             WriteOutcome::Value { version, value } if self.versions => {
-                if let Some(room) = answers.value(position, value.len() + VERSION_BYTES) {
-                    room[..value.len()].copy_from_slice(value);
-                    room[value.len()..].copy_from_slice(&version.to_le_bytes());
+                if let Some(target) = answers.value(position, value.len() + VERSION_BYTES) {
+                    target[..value.len()].copy_from_slice(value);
+                    target[value.len()..].copy_from_slice(&version.to_le_bytes());
                 }
             }
             _ => {

@@ -36,7 +36,7 @@ pub(crate) struct ServiceReport {
     pub(crate) answers_questions: bool,
     /// While its disk is full: what is free, what is needed, and the cure.
     pub(crate) disk_shortage: Option<String>,
-    /// The same while it has no room for a snapshot.
+    /// The same while it has too little memory or disk space for a snapshot.
     pub(crate) waiting_snapshot: Option<String>,
 }
 

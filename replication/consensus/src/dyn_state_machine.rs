@@ -167,14 +167,14 @@ impl<I: SnapshotStream> DynSnapshot for I {
 
 /// A [`SnapshotImport`].
 pub(crate) trait DynSnapshotImport: Any {
-    fn check_room(&mut self, bytes: usize) -> Result<(), String>;
+    fn check_capacity(&mut self, bytes: usize) -> Result<(), String>;
 
     fn take(&mut self, chunk: Bytes) -> LocalBoxFuture<'_, Result<(), String>>;
 }
 
 impl<I: SnapshotImport> DynSnapshotImport for I {
-    fn check_room(&mut self, bytes: usize) -> Result<(), String> {
-        SnapshotImport::check_room(self, bytes)
+    fn check_capacity(&mut self, bytes: usize) -> Result<(), String> {
+        SnapshotImport::check_capacity(self, bytes)
     }
 
     fn take(&mut self, chunk: Bytes) -> LocalBoxFuture<'_, Result<(), String>> {

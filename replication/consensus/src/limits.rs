@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Longest proposal, in bytes. The longest key and the longest value of the client protocol fit into one, with some room.
+/// Longest proposal, in bytes. The longest key and the longest value of the client protocol fit into one, with a margin.
 pub const PROPOSAL_BYTES_MAX: usize = 2 << 20;
 /// Most bytes of proposals in one entry, unless a single proposal is longer.
 pub(crate) const ROUND_BYTES: usize = 256 << 10;
@@ -57,13 +57,13 @@ pub(crate) const UNAPPLIED_BYTES_MAX: usize = 32 << 20;
 pub(crate) const ANNOUNCEMENT_TIME: Duration = Duration::from_millis(300);
 /// How long entries wait for a purge while the pool of logs is full.
 pub(crate) const PURGE_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How often waiting entries and snapshots look for room.
-pub(crate) const ROOM_POLL_TIME: Duration = Duration::from_millis(2);
-/// How long a leader's request waits for room before it is refused. That is less than its default timeout, so few requests wait.
-pub(crate) const ROOM_WAIT_MAX: Duration = Duration::from_millis(300);
+/// How often waiting entries and snapshots check for free capacity.
+pub(crate) const CAPACITY_POLL_TIME: Duration = Duration::from_millis(2);
+/// How long a leader's request waits for capacity before it is refused. That is less than its default timeout, so few requests wait.
+pub(crate) const CAPACITY_WAIT_MAX: Duration = Duration::from_millis(300);
 
 const _: () = assert!(ROUND_BYTES <= PROPOSAL_BYTES_MAX);
-// Transfers of two groups may be in progress from one member to another, and both need room.
+// Transfers of two groups may be in progress from one member to another, and both must fit.
 const _: () = assert!(2 * CHUNK_BYTES < SMALL_LANE_BYTES_MAX);
 // An entry of the membership names each member, and so does the header of a snapshot.
 const _: () = assert!(MEMBERS_MAX * (ADDRESS_BYTES_MAX + 16) < SMALL_LANE_BYTES_MAX);

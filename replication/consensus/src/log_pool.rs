@@ -1,6 +1,6 @@
 //! The memory that the logs of a node's groups share.
 //!
-//! A log has its own limits while the pool has room. Beyond that, a log with more than half of its share is cut.
+//! A log has its own limits while the pool has free memory. Beyond that, a log with more than half of its share is cut.
 //! Only a log that grows is cut, so all logs together stay below one and a half pools.
 
 use std::cell::Cell;
@@ -59,7 +59,7 @@ impl PooledLog {
     }
 
     /// Whether the log may grow while it has so many bytes of committed entries that cannot be cut yet.
-    pub(crate) fn has_room_beside(&self, unapplied_bytes: usize) -> bool {
+    pub(crate) fn has_capacity_beside(&self, unapplied_bytes: usize) -> bool {
         let pool_bytes = self.pool.bytes_max.get().unwrap_or(usize::MAX);
         let is_small = unapplied_bytes <= pool_bytes / self.pool.logs.get() / 4;
         unapplied_bytes <= UNAPPLIED_BYTES_MAX && (is_small || !self.is_pool_full())
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn one_log_may_use_the_room_that_the_others_leave() {
+    fn one_log_may_use_the_memory_that_the_others_leave() {
         let (_, logs) = logs(16);
         assert_eq!(logs[0].limits(&Config::default()).max, 24 << 20);
     }

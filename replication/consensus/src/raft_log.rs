@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 use crate::apply_backlog::ApplyBacklog;
 use crate::journal::{EntrySource, GroupJournal, PersistentState, Record};
-use crate::limits::{APPEND_BYTES, PURGE_WAIT_MAX, ROOM_POLL_TIME};
+use crate::limits::{APPEND_BYTES, CAPACITY_POLL_TIME, PURGE_WAIT_MAX};
 use crate::log_clock::LogClock;
 use crate::log_pool::{LogPool, PooledLog};
 use crate::memory_log::MemoryLog;
@@ -207,18 +207,20 @@ impl SharedLog {
     }
 
     /// Whether the log should take more entries.
-    pub(crate) fn has_room(&self, source: EntrySource) -> bool {
-        let has_memory =
-            self.pooled.has_room_beside(self.backlog.borrow().bytes()) && !self.waits_for_purge();
+    pub(crate) fn has_capacity(&self, source: EntrySource) -> bool {
+        let has_memory = self
+            .pooled
+            .has_capacity_beside(self.backlog.borrow().bytes())
+            && !self.waits_for_purge();
         has_memory
             && self
                 .journal()
                 .is_none_or(|journal| !journal.is_behind(source))
     }
 
-    pub(crate) async fn wait_for_room(&self, source: EntrySource) {
-        while !self.has_room(source) {
-            sleep(ROOM_POLL_TIME).await;
+    pub(crate) async fn wait_for_capacity(&self, source: EntrySource) {
+        while !self.has_capacity(source) {
+            sleep(CAPACITY_POLL_TIME).await;
         }
     }
 

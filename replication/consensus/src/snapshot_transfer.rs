@@ -25,7 +25,7 @@ use crate::config::Config;
 use crate::dyn_state_machine::DynSnapshot;
 use crate::journal::SnapshotReceiver;
 use crate::limits::{
-    CHUNK_BYTES, CHUNK_LOST_MAX, CHUNK_TRIES_MAX, IMPORT_IDLE_MAX, ROOM_POLL_TIME,
+    CAPACITY_POLL_TIME, CHUNK_BYTES, CHUNK_LOST_MAX, CHUNK_TRIES_MAX, IMPORT_IDLE_MAX,
 };
 use crate::monotonic_clock;
 use crate::raft_log::SharedLog;
@@ -198,7 +198,7 @@ impl TransferReceiver {
     ) -> Reply {
         // The sender repeats a chunk that waits for a slow disk. An early reply would tell it that the chunk was damaged.
         while self.is_taking(from, transfer) {
-            tokio::time::sleep(ROOM_POLL_TIME).await;
+            tokio::time::sleep(CAPACITY_POLL_TIME).await;
         }
         let (next, import) = match &mut *self.arriving.borrow_mut() {
             Some(arriving) if arriving.is(from, transfer) => {

@@ -112,7 +112,7 @@ pub trait SnapshotImport: 'static {
     ///
     /// # Errors
     /// The reason why the chunk does not fit. It ends the transfer.
-    fn check_room(&mut self, bytes: usize) -> Result<(), String> {
+    fn check_capacity(&mut self, bytes: usize) -> Result<(), String> {
         let _ = bytes;
         Ok(())
     }

@@ -104,7 +104,7 @@ impl StateMachineAdapter {
         self.machine.snapshot()
     }
 
-    /// `None` while the machine has no room for a snapshot.
+    /// `None` while the machine has too little memory or disk space for a snapshot.
     pub(crate) fn import(&mut self) -> Option<Box<dyn DynSnapshotImport>> {
         self.machine.admits_import().then(|| self.machine.import())
     }

@@ -9,7 +9,7 @@ pub enum AnswerMutant {
     StaleTimeToLive,
     /// A script or transaction that changes only a deadline is acknowledged, but not written.
     RenewalDropped,
-    /// A single server also logs the writes whose answers have no room yet.
+    /// A single server also logs the writes whose answers do not fit yet.
     UnexecutedWriteLogged,
     /// All jobs that share a write get its refusal.
     SharedRefusal,

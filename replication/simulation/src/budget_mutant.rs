@@ -7,8 +7,8 @@ use std::cell::Cell;
 pub enum BudgetMutant {
     /// Each log keeps its own limit, whatever the server's memory.
     LogPoolIgnored,
-    /// The log leaves no room for the next checkpoint.
-    NoRoomForCheckpoint,
+    /// The log leaves no space for the next checkpoint.
+    NoSpaceForCheckpoint,
     /// A member with a full disk keeps its leaderships, and takes entries.
     FullMemberStays,
     /// A member forgets that a snapshot did not fit, and receives it again.

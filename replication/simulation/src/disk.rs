@@ -32,12 +32,12 @@ pub enum Trouble {
     Crash,
     /// The call fails; a write may have been carried out in part.
     Error,
-    /// There is no room, reported as one of the errors in `NO_ROOM`.
+    /// There is no space, reported as one of the errors in `NO_SPACE`.
     Full,
 }
 
-/// The errors for no room on the disk, within a quota, and for a file of that length.
-const NO_ROOM: [io::ErrorKind; 3] = [
+/// The errors for no space on the disk, within a quota, and for a file of that length.
+const NO_SPACE: [io::ErrorKind; 3] = [
     io::ErrorKind::StorageFull,
     io::ErrorKind::QuotaExceeded,
     io::ErrorKind::FileTooLarge,
@@ -59,7 +59,7 @@ struct State {
     trouble: Option<(u64, Trouble)>,
     /// Whether no file can grow.
     is_full: bool,
-    /// The room for all files, the most that they have taken, and the number of calls that wanted more.
+    /// The capacity for all files, the most that they have taken, and the number of calls that wanted more.
     capacity_bytes: Option<u64>,
     peak_bytes: u64,
     overflows: u64,
@@ -155,7 +155,7 @@ impl Faulty {
         self.state().is_full = is_full;
     }
 
-    /// Sets the room for all files from now on; `None` is unlimited.
+    /// Sets the capacity for all files from now on; `None` is unlimited.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state().capacity_bytes = bytes;
     }
@@ -291,7 +291,7 @@ impl State {
     }
 
     /// Like `call`, for a call that makes a file `growth` bytes longer.
-    fn call_for_room(&mut self, growth: u64) -> Option<Trouble> {
+    fn call_for_space(&mut self, growth: u64) -> Option<Trouble> {
         let met = self.call();
         if met.is_some() || growth == 0 {
             return met;
@@ -317,7 +317,7 @@ impl State {
         match trouble {
             Trouble::Crash => io::Error::other("the machine is off"),
             Trouble::Error => io::Error::from_raw_os_error(5),
-            Trouble::Full => NO_ROOM[self.calls as usize % NO_ROOM.len()].into(),
+            Trouble::Full => NO_SPACE[self.calls as usize % NO_SPACE.len()].into(),
         }
     }
 
@@ -408,7 +408,7 @@ impl Directory for Faulty {
 
     fn create(&self, name: &str, bytes: u64) -> io::Result<Open> {
         let mut state = self.state();
-        if let Some(trouble) = state.call_for_room(bytes) {
+        if let Some(trouble) = state.call_for_space(bytes) {
             return Err(state.error(trouble));
         }
         if state.names.contains_key(name) {
@@ -480,7 +480,7 @@ impl File for Open {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut state = self.0.state();
         let growth = (offset as usize + bytes.len()).saturating_sub(state.files[self.1].now.len());
-        let trouble = state.call_for_room(growth as u64);
+        let trouble = state.call_for_space(growth as u64);
         // A write that fails, or during which the machine stops, is carried out up to some byte.
         let carried_out = match trouble {
             None => bytes.len(),

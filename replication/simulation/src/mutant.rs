@@ -58,7 +58,7 @@ pub enum Mutant {
     /// A server that counts as dead is removed while groups still have it as a member, and is not notified.
     DroppedInSilence,
     /// A leader admits puts by its own memory alone.
-    OthersRoomIgnored,
+    OthersMemoryIgnored,
     /// A leader admits puts as if no other were waiting to be applied.
     PutsInFlightIgnored,
     /// A resent group gets its first answers, but its increments are applied again.

@@ -312,7 +312,7 @@ impl AsyncRead for Stream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        read_buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         loop {
             let wait = {
@@ -327,8 +327,8 @@ impl AsyncRead for Stream {
                         if bytes.is_empty() {
                             return Poll::Ready(Ok(()));
                         }
-                        let taken = bytes.len().min(room.remaining());
-                        room.put_slice(&bytes[..taken]);
+                        let taken = bytes.len().min(read_buffer.remaining());
+                        read_buffer.put_slice(&bytes[..taken]);
                         bytes.drain(..taken);
                         if bytes.is_empty() {
                             pipe.pieces.pop_front();

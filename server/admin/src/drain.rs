@@ -15,7 +15,7 @@ use crate::{admin_connection, server_versions};
 
 /// Time between two status requests.
 const LOOK_TIME: Duration = Duration::from_millis(250);
-/// Time between two questions about the members' room.
+/// Time between two questions about the members' free memory and disk space.
 const DETAILS_TIME: Duration = Duration::from_secs(3);
 /// How long the answering server may not yet know that the server drains.
 const HEARSAY_TIME: Duration = Duration::from_secs(2);
@@ -167,15 +167,20 @@ impl Drain {
             })
         };
         let mut targets = status.servers.iter().filter(up).filter(may_be_target);
-        targets.find_map(|target| lack_of_room(status, target.id, self.members.get(&target.id)?))
+        targets
+            .find_map(|target| resource_shortage(status, target.id, self.members.get(&target.id)?))
     }
 }
 
 /// The reason why `server` cannot take the partitions that are being copied to it, if there is one.
-fn lack_of_room(status: &ClusterStatus, server: u64, details: &DetailedStatus) -> Option<String> {
+fn resource_shortage(
+    status: &ClusterStatus,
+    server: u64,
+    details: &DetailedStatus,
+) -> Option<String> {
     if StoreState::of(details).is_some_and(|store| store.is_disk_full) {
         return Some(format!(
-            "the disk of server {server} is full: make room there"
+            "the disk of server {server} is full: free some space there"
         ));
     }
     let max_bytes = details.full.max_memory_bytes?;

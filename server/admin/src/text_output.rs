@@ -48,7 +48,7 @@ pub(crate) fn status(
             under_way(&health),
             lost(status),
             full(full_servers)
-                + &without_room(&shortages.full_disks)
+                + &full_disks_text(&shortages.full_disks)
                 + &lines(shortages.all_sentences()),
             other_clusters.iter().map(other).collect::<String>(),
         ),
@@ -163,13 +163,13 @@ fn full(servers: &[u64]) -> String {
 }
 
 /// The same for full disks.
-fn without_room(servers: &[u64]) -> String {
+fn full_disks_text(servers: &[u64]) -> String {
     if servers.is_empty() {
         return String::new();
     }
     let ids: Vec<_> = servers.iter().map(u64::to_string).collect();
     format!(
-        "\ndisk full: server {}. Partitions that need them for a majority refuse puts; make room on these disks, and stop no \
+        "\ndisk full: server {}. Partitions that need them for a majority refuse puts; free some space on these disks, and stop no \
          other server",
         ids.join(", ")
     )

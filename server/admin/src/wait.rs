@@ -25,7 +25,7 @@ pub(crate) fn wait(hosts: &[String], time_limit: Duration) -> anyhow::Result<Clu
     let (began, mut calm_since) = (Instant::now(), None);
     loop {
         let looked_at = Instant::now();
-        let unrest = match status_with_room(&hosts) {
+        let unrest = match status_without_shortage(&hosts) {
             Ok(status) => match status.unrest() {
                 None if looked_at - *calm_since.get_or_insert(looked_at) >= CALM_TIME => {
                     return Ok(status);
@@ -48,8 +48,8 @@ pub(crate) fn wait(hosts: &[String], time_limit: Duration) -> anyhow::Result<Clu
     }
 }
 
-/// Fails while a member lacks room. A full disk makes its vote worthless, even if it lacks no entry yet.
-fn status_with_room(hosts: &[String]) -> anyhow::Result<ClusterStatus> {
+/// Fails while a member lacks memory or disk space. A full disk makes its vote worthless, even if it lacks no entry yet.
+fn status_without_shortage(hosts: &[String]) -> anyhow::Result<ClusterStatus> {
     let mut link = admin_connection::to_any(hosts)?;
     let status = crate::status(&mut link)?;
     let members = server_versions::details_of_members(&status);

@@ -186,7 +186,7 @@ pub fn refuse(protocol: Protocol, stream: Stream, reason: String) -> SendFuture<
     })
 }
 
-/// Each call may send `window_bytes` ahead. The connection's window has room for all of them, so calls that wait stop no other.
+/// Each call may send `window_bytes` ahead. The connection's window covers all of them, so calls that wait stop no other.
 fn grpc_builder(streams: u32, window_bytes: u32) -> http2::Builder<TokioExecutor> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder

@@ -36,7 +36,7 @@ pub(crate) enum FaultKind {
     Conflict,
     /// The record does not have the version that the request expects.
     VersionMismatch,
-    /// The store has no room.
+    /// The store lacks memory or disk space.
     Full,
     /// The request did not arrive in time.
     Late,

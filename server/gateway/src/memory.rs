@@ -92,7 +92,7 @@ impl ConnectionMemory {
         }
     }
 
-    /// Counts `data` of a response until it is sent. `None` if the share has no room for it.
+    /// Counts `data` of a response until it is sent. `None` if it does not fit into the share.
     pub(crate) fn count_until_sent(
         self: &Arc<Self>,
         data: Bytes,
@@ -122,7 +122,7 @@ impl ConnectionMemory {
     }
 }
 
-/// The fault of a request or a response for which the share has no room.
+/// The fault of a request or a response that does not fit into the share.
 pub(crate) fn exhausted(may_have_written: bool, backend: &dyn Backend) -> Fault {
     let (kind, advice) = match may_have_written {
         true => (
@@ -150,7 +150,7 @@ pub(crate) struct RequestMemory {
 }
 
 impl RequestMemory {
-    /// Counts bytes of a body without a turn. Returns `false` if the share has no room for them.
+    /// Counts bytes of a body without a turn. Returns `false` if they do not fit into the share.
     pub(crate) fn receive(&self, bytes: usize) -> bool {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.connection.change(|held| held + bytes)

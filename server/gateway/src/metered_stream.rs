@@ -62,17 +62,18 @@ impl AsyncRead for MeteredStream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        read_buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if let Some(bytes) = this.last_read_bytes.take() {
             (this.meter)(this.stream.socket(), bytes);
         }
-        let mut piece =
-            ReadBuf::new(room.initialize_unfilled_to(room.remaining().min(READ_BYTES_MAX)));
+        let mut piece = ReadBuf::new(
+            read_buffer.initialize_unfilled_to(read_buffer.remaining().min(READ_BYTES_MAX)),
+        );
         let read = Pin::new(&mut this.stream).poll_read(context, &mut piece);
         let bytes = piece.filled().len();
-        room.advance(bytes);
+        read_buffer.advance(bytes);
         if read.is_ready() {
             this.note_read(bytes);
         } else if let Some(quiet) = &mut this.quiet

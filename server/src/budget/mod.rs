@@ -190,7 +190,7 @@ impl Budget {
         self.finished.notify_waiters();
     }
 
-    /// Counts more input that is read ahead. Returns `false`, and counts nothing, if there is no room for it.
+    /// Counts more input that is read ahead. Returns `false`, and counts nothing, if it does not fit.
     pub(crate) fn add_read_ahead(&self, bytes: u64) -> bool {
         let ahead = self.read_ahead_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let all = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_that_came_first_leave_room_for_later_ones() {
+    fn connections_that_came_first_leave_memory_for_later_ones() {
         let (socket, _peer) = late_socket();
         let pool = Arc::default();
         let buffers: Vec<_> = (0..150)

@@ -2,7 +2,8 @@
 //!
 //! 1. A connection reserves the memory of a long request before it reads the request, and that of a long answer before it is produced.
 //!    Short ones never wait.
-//! 2. Turns are granted in order while the budget has room. A queue that has no turn outstanding always gets one, so all make progress.
+//! 2. Turns are granted in order while the budget has free memory.
+//!    A queue that has no turn outstanding always gets one, so all make progress.
 //! 3. Values of medium length have their own queue and more of the budget. So peers that stall in the longest values do not delay them.
 //!    New connections have a third queue and still more of the budget, so they wait for no long value.
 //! 4. While others wait, a peer that stalls in a long request or answer is closed after [`STALL_TIME_MAX`].
@@ -23,8 +24,8 @@ pub(crate) const MEDIUM_BYTES_MAX: usize = 256 << 10;
 const REQUEST_COPIES: usize = 3;
 /// The limit is long because a client thread with hundreds of connections may not serve one of them for over 5 s.
 const STALL_TIME_MAX: Duration = Duration::from_secs(20);
-/// The first connection of a queue looks for room this often. So freeing memory never has to wake anybody.
-const ROOM_POLL_TIME: Duration = Duration::from_millis(1);
+/// The first connection of a queue looks for free memory this often. So freeing memory never has to wake anybody.
+const MEMORY_POLL_TIME: Duration = Duration::from_millis(1);
 const WAITERS_POLL_TIME: Duration = Duration::from_millis(100);
 
 const _: () = assert!(REQUEST_FRAME_BYTES < SHORT_BYTES_MAX);
@@ -108,8 +109,8 @@ impl Budget {
     #[inline]
     pub(crate) fn answer_bytes_max(&self, turn: Option<&Turn>) -> usize {
         let long = &self.turns.long;
-        let has_room = self.used_bytes() + FRAME_BYTES_MAX as u64 <= long.bytes_max;
-        if has_room && long.waiting.load(Relaxed) == 0 {
+        let has_free_memory = self.used_bytes() + FRAME_BYTES_MAX as u64 <= long.bytes_max;
+        if has_free_memory && long.waiting.load(Relaxed) == 0 {
             return usize::MAX;
         }
         Turn::answer_bytes_max(turn)
@@ -143,7 +144,7 @@ impl Budget {
             let _waiter = Waiter::new(queue);
             _first = Some(queue.order.acquire().await);
             while !self.may_begin(bytes, queue) {
-                sleep(ROOM_POLL_TIME).await;
+                sleep(MEMORY_POLL_TIME).await;
             }
         }
         queue.outstanding.fetch_add(1, Relaxed);
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn long_turns_take_half_of_the_budget_and_leave_room_for_medium_ones() {
+    async fn long_turns_take_half_of_the_budget_and_leave_memory_for_medium_ones() {
         let (budget, turns) = busy_budget().await;
         assert_eq!(turns.len(), 4);
         assert_eq!(budget.answer_bytes_max(None), SHORT_BYTES_MAX);
@@ -304,7 +305,7 @@ mod tests {
         assert!(timeout(HOUR, &mut limit).await.is_err());
         tokio::select! {
             () = limit => {}
-            _ = budget.request_turn(MIB) => panic!("the budget has no room"),
+            _ = budget.request_turn(MIB) => panic!("the budget is exhausted"),
         }
     }
 }

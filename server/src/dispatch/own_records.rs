@@ -76,7 +76,7 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
                 let mut cursor = Some(ExportCursor::default());
                 while let Some(from) = cursor {
                     cursor = self.delete_page(engine, partition, &from, prefix, is_chosen)?;
-                    if log.is_some_and(|(log, _)| !log.has_room()) {
+                    if log.is_some_and(|(log, _)| !log.has_capacity()) {
                         wait_for_log().await?;
                     }
                     tokio::task::yield_now().await;

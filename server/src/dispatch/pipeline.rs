@@ -36,7 +36,7 @@ const VALUES_MAX: usize = 512;
 pub(crate) enum Drained {
     /// All submitted operations are answered.
     All,
-    /// The receiver has no room for the next answer.
+    /// The receiver has no space for the next answer.
     Full,
     /// Call again when the pipeline is [ready](Pipeline::ready).
     Waiting,

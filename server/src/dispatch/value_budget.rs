@@ -23,7 +23,7 @@ use super::plan;
 const VALUES_MAX: usize = (1 << 30) / VALUE_BYTES_MAX;
 /// For fetched values, the common budget stands for one part in this many of the connections' memory.
 const FETCHED_PART: u64 = 4;
-/// The common budget has room for at least this many fetches.
+/// The common budget suffices for at least this many fetches.
 const FETCHES_MIN: usize = 4;
 
 pub(super) struct ValueBudget {

@@ -24,12 +24,12 @@ impl BatchAnswers {
         }
     }
 
-    fn has_room(&mut self, bytes: usize) -> bool {
-        let has_room = self.limit.allows(self.value_bytes + bytes);
-        if has_room {
+    fn try_add(&mut self, bytes: usize) -> bool {
+        let fits = self.limit.allows(self.value_bytes + bytes);
+        if fits {
             self.value_bytes += bytes;
         }
-        has_room
+        fits
     }
 }
 
@@ -47,7 +47,7 @@ impl AnswerSink for BatchAnswers {
     fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool {
         match answer {
             Answer::Value(bytes) | Answer::Updated(bytes) | Answer::Keys(bytes)
-                if !self.has_room(bytes.len()) =>
+                if !self.try_add(bytes.len()) =>
             {
                 false
             }
@@ -65,7 +65,7 @@ impl AnswerSink for BatchAnswers {
     }
 
     fn value(&mut self, position: Position, value_bytes: usize) -> Option<&mut [u8]> {
-        if !self.has_room(value_bytes) {
+        if !self.try_add(value_bytes) {
             return None;
         }
         self.answers.value(position, value_bytes)

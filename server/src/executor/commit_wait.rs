@@ -27,7 +27,7 @@ pub trait CommitWait: Send + Sync {
     fn notify(&self) -> &Notify;
 
     /// Whether connections should execute more while answers are delayed.
-    fn has_room(&self) -> bool;
+    fn has_capacity(&self) -> bool;
 }
 
 /// The state before operations are executed. Its number has a meaning only for the [`CommitWait`] that gave it.

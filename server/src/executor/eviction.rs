@@ -1,4 +1,4 @@
-//! Eviction outside a cluster: a thread that is about to put records makes room for them first. Threads do so side by side.
+//! Eviction outside a cluster: a thread that is about to put records frees memory for them first. Threads do so side by side.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
@@ -31,7 +31,7 @@ impl Eviction {
         }
     }
 
-    /// Counts the uses of a window's keys, and makes room for its puts. `apply` executes removals.
+    /// Counts the uses of a window's keys, and frees memory for its puts. `apply` executes removals.
     #[inline(never)]
     pub(crate) fn prepare(
         &self,
@@ -45,8 +45,8 @@ impl Eviction {
         };
         evictor.count_uses(window);
         let put_bytes = memory_limit::put_bytes(window.iter().map(|placed| placed.operation));
-        let lacks_room = || evictor.lacks_room(engine, put_bytes);
-        while put_bytes > 0 && lacks_room() {
+        let lacks_memory = || evictor.lacks_memory(engine, put_bytes);
+        while put_bytes > 0 && lacks_memory() {
             let sampled = if self.is_exhausted.load(Relaxed) {
                 None
             } else {
@@ -55,12 +55,12 @@ impl Eviction {
             let removed = if let Some((partition, keys)) = sampled {
                 remove(evictor, partition, &keys, &apply)
             } else {
-                // Held until the victims are removed, so that the next thread sees their room.
+                // Held until the victims are removed, so that the next thread sees the freed memory.
                 let mut paused_until = self
                     .paused_until
                     .lock()
                     .unwrap_or_else(PoisonError::into_inner);
-                if !lacks_room() || *paused_until > Some(Instant::now()) {
+                if !lacks_memory() || *paused_until > Some(Instant::now()) {
                     return;
                 }
                 let search = CpuStopwatch::start();
@@ -115,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    /// A store that lacks room for about a tenth of its records.
+    /// A store that lacks memory for about a tenth of its records.
     fn full_cache() -> (Partitioned, Eviction) {
         let engine = Partitioned::new(1, None);
         for number in 0..20_000 {
@@ -127,7 +127,7 @@ mod tests {
         (engine, Eviction::new(Some(evictor)))
     }
 
-    /// Makes room for a put. `before` sees each window of removals.
+    /// Frees memory for a put. `before` sees each window of removals.
     fn evict(engine: &Partitioned, eviction: &Eviction, before: impl Fn(&[WindowOperation<'_>])) {
         let put = WindowOperation {
             position: Position {

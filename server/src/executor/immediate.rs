@@ -125,8 +125,8 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
         self.engine.usage()
     }
 
-    fn room_bytes(&self, max_bytes: u64) -> u64 {
-        batchkv_store::memory_limit::free_bytes(&self.engine, max_bytes)
+    fn free_memory_bytes(&self, max_bytes: u64) -> u64 {
+        batchkv_store::memory_limit::bytes_until_limit(&self.engine, max_bytes)
     }
 
     fn max_memory_bytes(&self) -> Option<u64> {

@@ -65,7 +65,7 @@ pub trait Executor: Send + Sync + 'static {
     // Every server.
 
     /// Decides on a group before its first operation is applied, and never afterwards. The call changes nothing: a
-    /// group that has to wait for room is decided on again when there is some. `has_pending_before`: earlier groups of the
+    /// group that has to wait for capacity is decided on again when there is some. `has_pending_before`: earlier groups of the
     /// connection are still pending.
     fn admit(&self, group: &Group<'_>, has_pending_before: bool) -> GroupDecision;
 
@@ -95,7 +95,7 @@ pub trait Executor: Send + Sync + 'static {
     }
 
     /// Decides on a whole group that has no connection, and applies it at once unless it is refused. Returns `false`
-    /// if `answers` had no room for all of it.
+    /// if `answers` had no space for all of it.
     ///
     /// # Errors
     /// If the group's bytes were not validated and break the format.
@@ -136,7 +136,7 @@ pub trait Executor: Send + Sync + 'static {
     fn usage(&self) -> Usage;
 
     /// The bytes that puts may still take, if the server's limit is `max_bytes`.
-    fn room_bytes(&self, max_bytes: u64) -> u64 {
+    fn free_memory_bytes(&self, max_bytes: u64) -> u64 {
         max_bytes.saturating_sub(self.usage().memory_bytes)
     }
 
@@ -149,7 +149,7 @@ pub trait Executor: Send + Sync + 'static {
     fn shortage(&self, refusal: Refusal) -> Option<String> {
         let max_bytes = self.max_memory_bytes()?;
         (refusal == Refusal::OutOfMemory)
-            .then(|| memory_limit::shortage(self.room_bytes(max_bytes), max_bytes))
+            .then(|| memory_limit::shortage(self.free_memory_bytes(max_bytes), max_bytes))
     }
 
     /// The time since 1970 by which records expire: those of `partition`, if one is named.

@@ -4,7 +4,7 @@ use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
 use batchkv_protocol::{Answer, AnswerSink, Operation, Position, Refusal};
 use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
 
-/// Has room for all answers to one window, and keeps only the outcomes of its writes.
+/// Takes all answers to one window, and keeps only the outcomes of its writes.
 #[derive(Debug, Default)]
 pub struct WriteResults {
     answers: usize,

@@ -281,7 +281,7 @@ impl<R> PendingGroups<R> {
     }
 
     /// Whether `group` fits into the bounds. A group always does if nothing else is pending.
-    pub(crate) fn has_room(&self, group: &Group<'_>) -> bool {
+    pub(crate) fn can_take(&self, group: &Group<'_>) -> bool {
         let bytes = (group.bytes.len() + GROUP_BYTES) as u64;
         let mine = self.bytes();
         (mine == 0 || mine + bytes <= PARKED_BYTES_MAX) && self.budget.may_add_pending(bytes)

@@ -181,8 +181,8 @@ impl WindowCursor {
         self.cursor
             .take_gets(body, WINDOW_OPERATIONS - window.len(), |key| {
                 // The window has its capacity. The check takes the code that would grow it out of the loop.
-                let has_room = window.len() < window.capacity();
-                if has_room {
+                let fits = window.len() < window.capacity();
+                if fits {
                     let operation = Operation::Get { key };
                     window.push(WindowOperation {
                         position,
@@ -191,7 +191,7 @@ impl WindowCursor {
                     });
                     position.operation += 1;
                 }
-                has_room
+                fits
             });
         self.next = position;
     }

@@ -86,7 +86,7 @@ impl<E: Engine, L: EffectLog> Updater<'_, E, L> {
         Ok(is_alive)
     }
 
-    /// Executes an update if `answer` has room for its answer, and returns whether it had. `answer` also gets a buffer.
+    /// Executes an update if its answer fits into `answer`, and returns whether it did. `answer` also gets a buffer.
     #[inline]
     pub(crate) fn update(
         &mut self,

@@ -28,7 +28,7 @@ impl<X> AdvanceContext<'_, X> {
         self.bytes.min(FRAME_BYTES)
     }
 
-    /// Whether the output has room for less than half a frame, or an answer was withheld.
+    /// Whether the output has space for less than half a frame, or an answer was withheld.
     pub(crate) fn is_full(&self) -> bool {
         self.out.pending().len() > self.bytes - self.frame_bytes() / 2
             || self.limit.withheld_bytes > 0
@@ -39,7 +39,7 @@ impl<X> AdvanceContext<'_, X> {
 pub(crate) enum StopReason {
     /// Every operation is answered, or pending.
     End,
-    /// The output has no room for more.
+    /// The output has no space for more.
     Full,
     /// The next group is to be deferred.
     Later,

@@ -2,11 +2,11 @@
 //! one that it is given, for peers that ask how long the server takes.
 //!
 //! [`Session::advance`] uses the frames that have arrived and writes answers. It stops when the input runs out, or the
-//! room that it was given for output.
+//! space that it was given for output.
 //!
 //! A request frame is validated whole before any of its operations is applied. Then its operations go to the executor
 //! in windows, and each answer is written directly into the send buffer. Between two calls the session keeps a
-//! position in a frame, never a lock and never a value. A get is executed when there is room for its answer.
+//! position in a frame, never a lock and never a value. A get is executed when its answer fits.
 //!
 //! A group that the executor defers is [pending](crate::executor::pending). When it is completed, its answers are sent in frames
 //! of their own, before the next answers.
@@ -437,7 +437,7 @@ impl<R: Send + 'static> Session<R> {
         })
     }
 
-    /// Defers the group at the cursor. Returns `false` if the bounds have no room for it.
+    /// Defers the group at the cursor. Returns `false` if it would exceed the bounds.
     #[cold]
     fn add_pending(
         &mut self,
@@ -449,7 +449,7 @@ impl<R: Send + 'static> Session<R> {
             return true;
         };
         let client = self.client().unwrap_or_default();
-        if !self.requests.may_add_pending(current.id) || !self.pending_groups.has_room(&group) {
+        if !self.requests.may_add_pending(current.id) || !self.pending_groups.can_take(&group) {
             return false;
         }
         self.requests.add_pending(current.id, self.read_at);

@@ -1,6 +1,6 @@
 //! One connection's socket: the server reads requests from it, passes them to the session, and writes the answers.
 //!
-//! While the socket has no room for answers, the connection reads nothing and executes nothing. A peer that does not
+//! While the socket is not writable, the connection reads nothing and executes nothing. A peer that does not
 //! read thus gets back-pressure, and its answers are not buffered. It costs the input that is being answered,
 //! the socket's buffers, and the rest of one write. [`budget`](crate::budget) bounds them.
 //! Only for clients of Redis, which may write a whole pipeline first, the connection reads ahead meanwhile.
@@ -356,10 +356,10 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         progress
     }
 
-    /// Waits until the socket has taken everything and has room for more. Then yields to the thread's other
+    /// Waits until the socket has taken everything and is writable again. Then yields to the thread's other
     /// connections; without the yield, each peer that stops reading holds 32 KiB more.
     async fn flush(&mut self) -> Result<(), ConnectionEnd> {
-        let is_stalled = !self.output.is_empty() || !self.has_room();
+        let is_stalled = !self.output.is_empty() || !self.is_writable();
         let stalled = is_stalled.then(|| self.context.budget.stalled());
         match is_stalled {
             false => self.write_rest().await?,
@@ -400,25 +400,25 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
     }
 
     /// Whether the socket would take more. The connection checks this before it executes anything more.
-    fn has_room(&self) -> bool {
+    fn is_writable(&self) -> bool {
         let socket = PollFd::new(self.stream.socket().as_fd(), PollFlags::POLLOUT);
         // A socket error is reported by the next write.
         !self.stream.has_unsent() && poll(&mut [socket], PollTimeout::ZERO) != Ok(0)
     }
 
-    /// Writes the rest of the output, and waits until the socket has room for more. Cancelling it loses nothing.
+    /// Writes the rest of the output, and waits until the socket is writable again. Cancelling it loses nothing.
     #[cold]
     async fn drain(&mut self) -> Result<(), ConnectionEnd> {
         self.write_rest().await?;
-        let room = self.stream.socket().async_io(Interest::WRITABLE, || {
-            let has_room = self.has_room();
-            has_room
+        let writable = self.stream.socket().async_io(Interest::WRITABLE, || {
+            let is_writable = self.is_writable();
+            is_writable
                 .then_some(())
                 .ok_or(io::ErrorKind::WouldBlock.into())
         });
         tokio::select! {
             biased;
-            room = timeout(self.context.time_limit, room) => Ok(room.map_err(|_| ConnectionEnd::WriteTimeout)??),
+            writable = timeout(self.context.time_limit, writable) => Ok(writable.map_err(|_| ConnectionEnd::WriteTimeout)??),
             () = stall_limit(&self.context.budget, self.turns.bytes() > 0) => Err(ConnectionEnd::Stalled),
         }
     }

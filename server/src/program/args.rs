@@ -108,7 +108,7 @@ const SYNC_TIME_MIN: Duration = Duration::from_millis(1);
 const SYNC_TIME_MAX: Duration = Duration::from_secs(3600);
 const IDLE_TIME_MIN: Duration = Duration::from_millis(10);
 const IDLE_TIME_MAX: Duration = Duration::from_secs(86_400);
-/// The tables of an empty store, and room for a few records.
+/// Memory for the tables of an empty store, and for a few records.
 const MEMORY_BYTES_MIN: u64 = 128 << 10;
 /// The same for each partition, if there are many.
 pub(crate) const MEMORY_BYTES_PER_PARTITION_MIN: u64 = 8 << 10;

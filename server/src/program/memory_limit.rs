@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_program_has_room_beside_its_records() {
+    fn the_program_has_memory_beside_its_records() {
         let mib = |limit, is_member| of_records(limit * MIB, is_member) / MIB;
         assert_eq!(
             [64, 256, 1024, 8192].map(|limit| mib(limit, false)),

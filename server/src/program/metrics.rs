@@ -51,7 +51,7 @@ fn of_the_disk(refusal: Option<Refusal>) -> [Metric; 2] {
     [
         metric(
             "batchkv_server_disk_full",
-            "1 while the server's disk has no room for further writes",
+            "1 while the server's disk has no space for further writes",
             gauge(Refusal::DiskFull),
         ),
         metric(

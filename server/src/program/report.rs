@@ -273,7 +273,7 @@ impl Report {
         }
     }
 
-    /// Reports when the store becomes full, and when it has room again.
+    /// Reports when the store becomes full, and when it takes puts again.
     fn report_memory(&mut self, observer: &Observer, now: &Snapshot) {
         let full_servers = now.full_servers.as_deref().unwrap_or_default();
         let has_refused = now.out_of_memory() > self.last.out_of_memory();
@@ -291,7 +291,7 @@ impl Report {
                 let shortage = shortage.unwrap_or("delete records, or add memory".to_owned());
                 tracing::warn!("{which}: puts are refused, reads and deletes continue; {shortage}");
             }
-            (true, false) => tracing::info!("the store has room for puts again"),
+            (true, false) => tracing::info!("the store has free memory for puts again"),
             _ => {}
         }
     }

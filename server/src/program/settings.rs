@@ -196,7 +196,7 @@ fn check_has_all_keys(flag: &str, listen: &Option<String>, servers: u32) -> Resu
     }
 }
 
-/// Checks that --max-memory has room for the tables of this many partitions.
+/// Checks that --max-memory suffices for the tables of this many partitions.
 fn check_memory(args: &Args, partitions: u32) -> Result<(), String> {
     let memory_bytes_min = MEMORY_BYTES_PER_PARTITION_MIN * u64::from(partitions);
     match args.max_memory {

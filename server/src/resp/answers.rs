@@ -122,7 +122,7 @@ impl Failure {
     }
 }
 
-/// Gives the figures and the cure for a refusal for lack of room.
+/// Gives the figures and the cure for a refusal for lack of memory or disk space.
 type ShortageLookup = Box<dyn Fn(Refusal) -> Option<String> + Send + Sync>;
 
 /// The answers so far of a command that has one reply for many operations.
@@ -248,14 +248,14 @@ impl ReplySink<'_, '_> {
     #[inline(never)]
     fn tagged_value(&mut self, tag: ReplyTag, value_bytes: usize) -> Option<&mut [u8]> {
         if tag.format == Format::FirstOfArray {
-            if !self.replies.make_room(STATUS_BYTES_MAX + value_bytes) {
+            if !self.replies.ensure_space(STATUS_BYTES_MAX + value_bytes) {
                 return None;
             }
             self.replies.array(tag.array_length as usize);
             self.tally.lookups.count(true);
             return Some(self.replies.value(value_bytes));
         }
-        if !self.replies.make_room(STATUS_BYTES_MAX) {
+        if !self.replies.ensure_space(STATUS_BYTES_MAX) {
             return None;
         }
         self.tally.lookups.count(true);
@@ -285,13 +285,13 @@ impl AnswerSink for ReplySink<'_, '_> {
     fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool {
         match answer {
             Answer::Value(value) => {
-                let room = self.value(position, value.len());
-                return room
-                    .map(|room| room.copy_from_slice(&value[..room.len()]))
+                let target = self.value(position, value.len());
+                return target
+                    .map(|target| target.copy_from_slice(&value[..target.len()]))
                     .is_some();
             }
             Answer::Updated(bytes) => {
-                if !self.replies.make_room(STATUS_BYTES_MAX + bytes.len()) {
+                if !self.replies.ensure_space(STATUS_BYTES_MAX + bytes.len()) {
                     return false;
                 }
                 let tag = ReplyTag::decode(position);
@@ -300,7 +300,7 @@ impl AnswerSink for ReplySink<'_, '_> {
                     Err(error) => self.status(tag, Err(Failure::unanswered(true, error))),
                 }
             }
-            _ if !self.replies.make_room(STATUS_BYTES_MAX) => return false,
+            _ if !self.replies.ensure_space(STATUS_BYTES_MAX) => return false,
             Answer::Stored if ReplyTag::is_plain(position) => self.replies.ok(),
             other => self.answer_again(position, other),
         }
@@ -330,7 +330,7 @@ impl AnswerSink for ReplySink<'_, '_> {
         may_be_applied: bool,
         cause: &(dyn std::error::Error + 'static),
     ) -> bool {
-        let fits = self.replies.make_room(STATUS_BYTES_MAX);
+        let fits = self.replies.ensure_space(STATUS_BYTES_MAX);
         if fits {
             let tag = ReplyTag::decode(position);
             self.status(tag, Err(Failure::unanswered(may_be_applied, cause)));
@@ -343,7 +343,7 @@ impl AnswerSink for ReplySink<'_, '_> {
         if !ReplyTag::is_plain(position) {
             return self.tagged_value(ReplyTag::decode(position), value_bytes);
         }
-        if !self.replies.make_room(STATUS_BYTES_MAX + value_bytes) {
+        if !self.replies.ensure_space(STATUS_BYTES_MAX + value_bytes) {
             return None;
         }
         self.tally.lookups.count(true);

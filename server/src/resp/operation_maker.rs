@@ -31,7 +31,7 @@ impl CopyBuffers {
         self.copies.resize(COPIED_BYTES_MAX, 0);
         OperationMaker {
             database,
-            room: &mut self.copies,
+            spare: &mut self.copies,
             encoded: Some(&mut self.encoded),
         }
     }
@@ -45,8 +45,8 @@ impl CopyBuffers {
 
 pub(super) struct OperationMaker<'a> {
     pub(super) database: Database,
-    room: &'a mut [u8],
-    /// A copy that does not fit the room stays here. Its operation then has this buffer, and is the window's last.
+    spare: &'a mut [u8],
+    /// A copy that does not fit the spare bytes stays here. Its operation then has this buffer, and is the window's last.
     encoded: Option<&'a mut Vec<u8>>,
 }
 
@@ -86,16 +86,16 @@ impl<'a> OperationMaker<'a> {
             return key;
         };
         let bytes = prefix.len() + key.len();
-        if self.room.len() < bytes + size_of::<u64>() {
+        if self.spare.len() < bytes + size_of::<u64>() {
             return self.encode(key.bytes(), None).0.into();
         }
-        self.room[..prefix.len()].copy_from_slice(prefix);
-        let rest = &mut self.room[prefix.len()..];
+        self.spare[..prefix.len()].copy_from_slice(prefix);
+        let rest = &mut self.spare[prefix.len()..];
         match key.short_word() {
             Some(word) => rest[..size_of::<u64>()].copy_from_slice(&word.to_le_bytes()),
             None => rest[..key.len()].copy_from_slice(&key),
         }
-        self.take_room(bytes).into()
+        self.take_spare(bytes).into()
     }
 
     /// The store's key, and the bytes of the update.
@@ -110,18 +110,18 @@ impl<'a> OperationMaker<'a> {
             update.encode(encoded);
         }
         let bytes = encoded.len();
-        if bytes > self.room.len() {
+        if bytes > self.spare.len() {
             return encoded.split_at(key_bytes);
         }
-        self.room[..bytes].copy_from_slice(encoded);
+        self.spare[..bytes].copy_from_slice(encoded);
         self.encoded = Some(encoded);
-        self.take_room(bytes).split_at(key_bytes)
+        self.take_spare(bytes).split_at(key_bytes)
     }
 
     #[inline(always)]
-    fn take_room(&mut self, bytes: usize) -> &'a [u8] {
-        let (taken, rest) = mem::take(&mut self.room).split_at_mut(bytes);
-        self.room = rest;
+    fn take_spare(&mut self, bytes: usize) -> &'a [u8] {
+        let (taken, rest) = mem::take(&mut self.spare).split_at_mut(bytes);
+        self.spare = rest;
         taken
     }
 }

@@ -36,7 +36,7 @@ impl<X: RedisExecutor + ?Sized> Operations<X> {
         self.pipeline.held_bytes()
     }
 
-    /// Returns the number of operations for which pipeline and replies had room.
+    /// Returns the number of operations for which pipeline and replies had space.
     pub(super) fn submit(
         &mut self,
         window: &[WindowOperation<'_>],

@@ -211,7 +211,7 @@ impl<'o> Replies<'o> {
     }
 
     #[inline(always)]
-    pub(super) fn make_room(&mut self, bytes: usize) -> bool {
+    pub(super) fn ensure_space(&mut self, bytes: usize) -> bool {
         let filled = self.out.len();
         if filled > 0 && filled + bytes > self.bytes || !self.limit.allows(bytes) {
             return false;
@@ -220,7 +220,7 @@ impl<'o> Replies<'o> {
         true
     }
 
-    /// Writes a text, and returns the space for its bytes. The caller has made room.
+    /// Writes a text, and returns the space for its bytes. The caller has ensured that they fit.
     #[inline(always)]
     pub(super) fn value(&mut self, value_bytes: usize) -> &mut [u8] {
         if self.header.value_bytes != value_bytes {

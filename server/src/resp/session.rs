@@ -117,7 +117,7 @@ enum Step {
     Starved,
     /// The step must be repeated when the earlier commands are answered.
     Blocked,
-    /// The output has no room for the next reply.
+    /// The output has no space for the next reply.
     Full,
 }
 

@@ -68,7 +68,7 @@ fn empty(address: SocketAddr, stored: &[Result<bool, Refusal>]) {
 
 #[test]
 #[ignore = "full tier"]
-fn a_durable_server_restarts_full_without_its_refused_puts_and_has_room_after_deletes() {
+fn a_durable_server_restarts_full_without_its_refused_puts_and_takes_puts_after_deletes() {
     for engine in ["partitioned", "dashmap"] {
         let directory = directory(&format!("full-{engine}"));
         let data = ["--data-dir", directory.to_str().unwrap(), "--sync", "none"];

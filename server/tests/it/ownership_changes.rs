@@ -217,8 +217,8 @@ fn put_to(
     for key in &keys {
         let partition = map.partition_of(&key.to_le_bytes());
         let epoch = map.ownership(partition).unwrap().epoch;
-        let room = writer.put(partition, epoch, &key.to_le_bytes(), 8);
-        room.unwrap().copy_from_slice(&key.to_le_bytes());
+        let target = writer.put(partition, epoch, &key.to_le_bytes(), 8);
+        target.unwrap().copy_from_slice(&key.to_le_bytes());
     }
     writer.finish(true);
     peer.send(out.pending());

@@ -341,7 +341,7 @@ fn a_connection_waits_for_the_groups_of_others_when_all_together_are_too_many() 
     let mut sender = first.stream.try_clone().unwrap();
     let sending = std::thread::spawn(move || sender.write_all(&bytes));
     let mut second = Peer::greeted(server.address);
-    // Then there is no room for another group of the first connection.
+    // Then another group of the first connection does not fit.
     wait_until("too little is parked", || {
         snapshot().pending_bytes + VALUE_BYTES as u64 > BOUND
     });

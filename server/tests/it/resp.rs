@@ -107,7 +107,7 @@ fn encode_line(line: &str) -> Vec<u8> {
     encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>())
 }
 
-/// A command that consists of operations. Long keys and values fill the room for a window's copies, or exceed it.
+/// A command that consists of operations. Long keys and values fill the buffer for a window's copies, or exceed it.
 fn command_of_operations() -> impl Strategy<Value = Vec<u8>> {
     let lines = [
         "GET k",
@@ -214,7 +214,7 @@ proptest! {
 }
 
 #[test]
-fn replies_are_written_only_as_far_as_there_is_room() {
+fn replies_are_written_only_as_far_as_they_fit() {
     const LIMIT: usize = 64 << 10;
     const VALUE_BYTES: usize = 1000;
     let mut bench = Bench::new();

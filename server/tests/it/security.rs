@@ -310,7 +310,7 @@ fn serves_before_handshakes_time_out(files: &Files) -> bool {
     assert!(matches!(answer, Ok(Control::ServerHello(_))), "{answer:?}");
     if !unfinished[0].is_open() {
         let has_timed_out = began.elapsed() >= HANDSHAKE_TIME_MAX;
-        assert!(has_timed_out, "the server closed it to make room");
+        assert!(has_timed_out, "the server closed it to free a slot");
         return false;
     }
     let each_kb = (server.status_kb("VmRSS") - before) / UNFINISHED as u64;

@@ -188,7 +188,7 @@ fn write(id: u64, steps: &[Step]) -> (Vec<u8>, Vec<Position>) {
             Step::Delete(_) => writer.delete(partition, 1, &key),
             Step::Put(_, bytes) => writer
                 .put(partition, 1, &key, *bytes)
-                .map(|room| room.fill(at as u8))
+                .map(|target| target.fill(at as u8))
                 .is_some(),
         };
         if !fits {

@@ -26,7 +26,7 @@ const COST_BYTES_MAX: u64 = 100 << 20;
 
 /// One of the server's sockets according to the kernel.
 struct Socket {
-    /// Bytes of answers for which the peer has no room.
+    /// Bytes of answers for which the peer has no space.
     unsent_bytes: u64,
     /// Memory for received, unsent and reserved bytes. Bytes in flight do not count: the peer's window decides their
     /// number.

@@ -139,7 +139,7 @@ fn check_snapshots(world: &SimCluster) -> Result<(), String> {
 }
 
 fn check_writes(world: &SimCluster, records: u64, bytes_before: u64) -> Result<(), String> {
-    // Each partition may arrive twice, and a checkpoint may follow each arrival. Two more checkpoints may make room.
+    // Each partition may arrive twice, and a checkpoint may follow each arrival. Two more checkpoints may free disk space.
     let writes_per_record = 2 + 2 * u64::from(world.partitions.get()) + 2;
     let bytes = disk_of(VICTIM).written_bytes() - bytes_before;
     if bytes > writes_per_record * records * RECORD_BYTES + FIXED_BYTES {
@@ -216,7 +216,7 @@ async fn return_to_a_disk_that_is_too_small(world: &Rc<SimCluster>) -> Result<()
 }
 
 #[test]
-fn a_member_without_room_for_a_snapshot_says_so_and_waits_for_room() {
+fn a_member_without_space_for_a_snapshot_says_so_and_waits_for_space() {
     run(Bound::Formula, return_to_a_disk_that_is_too_small);
 }
 

@@ -101,7 +101,7 @@ async fn fill_the_disk_of_a_leader(world: &Rc<SimCluster>) -> Result<(), String>
 }
 
 #[test]
-fn a_member_with_a_full_disk_steps_aside_until_it_has_room() {
+fn a_member_with_a_full_disk_steps_aside_until_it_has_space() {
     run(fill_the_disk_of_a_leader);
 }
 
@@ -129,7 +129,7 @@ async fn fill_all_disks_with_records(world: &Rc<SimCluster>) -> Result<(), Strin
         records += 1;
     }
     assert!(records > 80, "{records}");
-    // A checkpoint may still make room for a few puts.
+    // A checkpoint may still free space for a few puts.
     let answers = loop {
         let key = records.to_le_bytes();
         let mut mixed = Batch::new();
@@ -159,7 +159,9 @@ async fn fill_all_disks_with_records(world: &Rc<SimCluster>) -> Result<(), Strin
         );
     }
     world
-        .until("room", async |_| write(&client, 0, Some(&VALUE)).await)
+        .until("free disk space", async |_| {
+            write(&client, 0, Some(&VALUE)).await
+        })
         .await?;
     world.until("a whole cluster", SimCluster::is_whole).await?;
     assert_eq!(
@@ -176,9 +178,9 @@ fn disks_that_are_full_of_records_take_deletes_and_never_overflow() {
 
 #[test]
 #[should_panic(expected = "the disks refuse more than puts")]
-fn a_log_in_the_room_of_the_checkpoint_is_caught() {
+fn a_log_in_the_space_of_the_checkpoint_is_caught() {
     run(async |world| {
-        budget_mutant::choose(Some(BudgetMutant::NoRoomForCheckpoint));
+        budget_mutant::choose(Some(BudgetMutant::NoSpaceForCheckpoint));
         fill_all_disks_with_records(world).await
     });
 }
@@ -200,13 +202,13 @@ fn disks_that_fill_and_empty_break_no_promise() {
         world.mend();
         world.ended.set(true);
         join_all(clients).await?;
-        let has_room = async |world: &SimCluster| {
+        let has_space = async |world: &SimCluster| {
             world
                 .servers()
                 .iter()
                 .all(|(_, it)| it.member.full_disks().is_empty())
         };
-        world.until("room", has_room).await?;
+        world.until("free disk space", has_space).await?;
         world.until("a whole cluster", SimCluster::is_whole).await?;
         final_state::audit(world).await?;
         world.book.borrow_mut().close()

@@ -294,13 +294,13 @@ fn a_leader_refuses_puts_beyond_the_limit_of_a_dead_server() {
 
 #[test]
 fn a_leader_that_ignores_other_servers_is_caught_despite_stalls() {
-    let outcome = run(0, Some(Mutant::OthersRoomIgnored), stays_near_all_limits);
+    let outcome = run(0, Some(Mutant::OthersMemoryIgnored), stays_near_all_limits);
     assert!(outcome.is_err_and(|it| it.contains("exceeds its limit")));
 }
 
 #[test]
 fn a_leader_that_ignores_other_servers_or_puts_in_flight_is_caught() {
-    for mutant in [Mutant::OthersRoomIgnored, Mutant::PutsInFlightIgnored] {
+    for mutant in [Mutant::OthersMemoryIgnored, Mutant::PutsInFlightIgnored] {
         let is_caught = |seed| {
             run(seed, Some(mutant), stays_within_all_limits)
                 .is_err_and(|it| it.contains("exceeds its limit"))

@@ -21,7 +21,7 @@ pub(crate) async fn befall(world: &Rc<SimCluster>, machine: usize) -> Result<(),
     Ok(())
 }
 
-/// Makes one of the next calls to a disk fail. Its server then ends, or waits for room.
+/// Makes one of the next calls to a disk fail. Its server then ends, or waits for space.
 fn disk_fault(world: &SimCluster, machine: usize) {
     let trouble = [Trouble::Error, Trouble::Full][below(2) as usize];
     let call = 1 + below(30);

@@ -8,13 +8,13 @@ use crate::notice;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The time between two attempts to find room for another segment.
-const ROOM_PAUSE: Duration = Duration::from_secs(1);
+/// The time between two attempts to find space for another segment.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// What a server tells its operator about a disk.
 #[derive(Debug, Clone, Copy)]
 pub struct DiskNotices {
-    /// There is no room for another segment.
+    /// There is no space for another segment.
     pub full: &'static str,
     /// How the server goes on after a fault, which precedes this text.
     pub failed: &'static str,
@@ -26,8 +26,8 @@ pub struct CommitSchedule {
     notice: Arc<dyn Fn(String) + Send + Sync>,
     /// The time by which written records must be synced, if the policy sets an interval.
     sync_due: Option<Instant>,
-    /// The time of the next attempt to make room for a segment.
-    room_due: Option<Instant>,
+    /// The time of the next attempt to reserve space for a segment.
+    retry_due: Option<Instant>,
     /// The states of the log that were reported last.
     is_full: bool,
     has_failed: bool,
@@ -42,7 +42,7 @@ impl CommitSchedule {
             notices,
             notice,
             sync_due: None,
-            room_due: None,
+            retry_due: None,
             is_full: false,
             has_failed: false,
             is_exhausted: false,
@@ -62,7 +62,7 @@ impl CommitSchedule {
 
     /// Returns when there will be work without a signal.
     pub fn due(&self) -> Option<Instant> {
-        self.sync_due.into_iter().chain(self.room_due).min()
+        self.sync_due.into_iter().chain(self.retry_due).min()
     }
 
     /// Whether the log must be synced now.
@@ -85,12 +85,12 @@ impl CommitSchedule {
     }
 
     /// Reserves disk space for the next segment before the current one is full, and reports changes.
-    /// `has_room` tells whether the store itself has room.
+    /// `has_space` tells whether the store itself has space.
     pub fn maintain<D: Directory>(
         &mut self,
         log: &GroupCommit<D, impl CommitSignals>,
         directory: &D,
-        has_room: bool,
+        has_space: bool,
         now: Instant,
     ) {
         if let Some(fault) = log.fault()
@@ -98,12 +98,12 @@ impl CommitSchedule {
         {
             notice!(ERROR, self.notice, "{fault}; {}", self.notices.failed);
         }
-        if self.room_due.is_some_and(|due| now < due) {
+        if self.retry_due.is_some_and(|due| now < due) {
             return;
         }
-        let prepared = log.prepare(directory, has_room);
+        let prepared = log.prepare(directory, has_space);
         let is_full = (log.is_full() || self.is_exhausted) && log.fault().is_none();
-        self.room_due = (is_full || prepared.is_err()).then(|| now + ROOM_PAUSE);
+        self.retry_due = (is_full || prepared.is_err()).then(|| now + FULL_DISK_PAUSE);
         if let Err(error) = prepared {
             notice!(ERROR, self.notice, "the next segment is not ready: {error}");
         }
@@ -113,7 +113,7 @@ impl CommitSchedule {
                 let figures = figures.unwrap_or_default();
                 notice!(ERROR, self.notice, "{}{figures}", self.notices.full);
             } else {
-                notice!(INFO, self.notice, "there is room on the disk again");
+                notice!(INFO, self.notice, "there is space on the disk again");
             }
         }
     }

@@ -17,7 +17,7 @@ pub trait Directory {
     /// Creates a file of `bytes` zeros, with its space allocated.
     ///
     /// # Errors
-    /// When a file of that name exists; the system's error, see [`is_no_room`](crate::is_no_room).
+    /// When a file of that name exists; the system's error, see [`is_no_space`](crate::is_no_space).
     fn create(&self, name: &str, bytes: u64) -> io::Result<Self::File>;
 
     /// Opens an existing file.
@@ -44,7 +44,7 @@ pub trait Directory {
     /// The system's error. It is then unknown which of them are durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// Returns the room for more files, in bytes; `u64::MAX` if it is unknown.
+    /// Returns the free space for more files, in bytes; `u64::MAX` if it is unknown.
     fn free_bytes(&self) -> u64 {
         u64::MAX
     }

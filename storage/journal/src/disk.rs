@@ -172,7 +172,7 @@ impl directory::Directory for Disk {
         if bytes > 0
             && let Err(error) = allocate(&file, bytes)
         {
-            // Removes the file, because its name is needed again when there is room.
+            // Removes the file, because its name is needed again when there is space.
             fs::remove_file(&path)?;
             return Err(error);
         }
@@ -205,7 +205,7 @@ impl directory::Directory for Disk {
             }
             Ok(_) => u64::MAX,
             Err(error) => {
-                tracing::debug!("the room on the disk is unknown: {error}");
+                tracing::debug!("the free space on the disk is unknown: {error}");
                 u64::MAX
             }
         }

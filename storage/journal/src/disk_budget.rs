@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Bounds a log by the progress of its checkpoints, and by the room on its disk. Lengths of the log are
+/// Bounds a log by the progress of its checkpoints, and by the free space on its disk. Lengths of the log are
 /// [written bytes](GroupCommit::written_bytes).
 #[derive(Debug)]
 pub struct DiskBudget {
@@ -55,7 +55,7 @@ impl DiskBudget {
         self.log_end.store(plan.log_end(), Relaxed);
     }
 
-    /// Reads the room on the disk, and decides anew. `needed_bytes` bounds the next checkpoint.
+    /// Reads the free space on the disk, and decides anew. `needed_bytes` bounds the next checkpoint.
     pub fn measure<D: Directory>(
         &self,
         directory: &D,
@@ -95,17 +95,17 @@ impl DiskBudget {
         self.plan().space
     }
 
-    /// Sets the room that a member leaves for the snapshot of a partition.
+    /// Sets the space that a member leaves for the snapshot of a partition.
     pub fn expect_snapshot(&self, bytes: u64) {
         self.plan().expected_snapshot_bytes = bytes;
     }
 
-    /// Tells whether an engine is merging its files. Writers without room then wait for that, and are not refused.
+    /// Tells whether an engine is merging its files. Writers without space then wait for that, and are not refused.
     pub fn expect_compaction(&self, is_compacting: bool) {
         self.plan().is_compacting = is_compacting;
     }
 
-    /// Makes a checkpoint due at the first measurement that finds room for it. It frees the present log.
+    /// Makes a checkpoint due at the first measurement that finds space for it. It frees the present log.
     pub fn request_checkpoint(&self) {
         self.plan().request_checkpoint();
     }
@@ -120,28 +120,28 @@ impl DiskBudget {
         self.is_due.load(Relaxed)
     }
 
-    /// Whether a checkpoint is due because the disk has little room.
+    /// Whether a checkpoint is due because the disk has little space.
     pub fn is_due_early(&self) -> bool {
         self.plan().is_due_early()
     }
 
-    /// Sets the room that such a checkpoint would also free in an engine's files.
+    /// Sets the space that such a checkpoint would also free in an engine's files.
     pub fn expect_garbage(&self, bytes: u64) {
         self.plan().garbage_bytes = bytes;
     }
 
-    /// Whether puts must be refused, because no checkpoint can make room for them.
+    /// Whether puts must be refused, because no checkpoint can free space for them.
     #[inline]
     pub fn is_exhausted(&self) -> bool {
         self.is_exhausted.load(Relaxed)
     }
 
-    /// Whether the log has reached the room that the next checkpoint needs.
-    pub fn lacks_room(&self) -> bool {
-        self.plan().lacks_room()
+    /// Whether the log has reached the space that the next checkpoint needs.
+    pub fn lacks_space(&self) -> bool {
+        self.plan().lacks_space()
     }
 
-    /// Whether they have grown so far that more would leave a checkpoint no room.
+    /// Whether they have grown so far that more would leave a checkpoint no space.
     pub fn has_spent_margin(&self) -> bool {
         self.plan().has_spent_margin()
     }
@@ -177,7 +177,7 @@ impl DiskBudget {
         self.change(|plan| plan.exempt(bytes as u64));
     }
 
-    /// The checkpoint waits for something else, so only the room on the disk may stop writers.
+    /// The checkpoint waits for something else, so only the free space on the disk may stop writers.
     pub fn excuse(&self, written_bytes: u64) {
         self.change(|plan| plan.excuse(written_bytes));
     }

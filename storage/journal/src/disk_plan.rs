@@ -5,11 +5,11 @@
 //! 1. A checkpoint is due when the log since the last one has a step and 1.5 times that one's length.
 //! 2. While it is written, the log may grow by a step and by half of what the checkpoint has written. Beyond that, writers wait.
 //!    Two checkpoints and the log thus take at most four times the records, 2.5 steps and 2.5 segments.
-//! 3. The log leaves room on the disk for the next checkpoint. That one is due early when the log has taken half of the rest.
+//! 3. The log leaves space on the disk for the next checkpoint. That one is due early when the log has taken half of the rest.
 //!    It leaves an eighth more, which the checkpoint releases as it advances. So writers on a small disk wait often, but briefly.
 //! 4. If the log may not grow and no checkpoint can help, the plan is *exhausted*: puts are refused, and deletes go on.
-//! 5. A member also leaves room for its largest partition's snapshot. Snapshots use that room, so they do not exhaust the plan.
-//!    A member that catches up may take more: all but the next checkpoint's room and a margin for deletes.
+//! 5. A member also leaves space for its largest partition's snapshot. Snapshots use that space, so they do not exhaust the plan.
+//!    A member that catches up may take more: all but the next checkpoint's space and a margin for deletes.
 
 use crate::disk_space::DiskSpace;
 use crate::durability::{Durability, next_segment_bytes};
@@ -34,27 +34,27 @@ pub(crate) struct DiskPlan {
     running: Option<RunningCheckpoint>,
     /// The checkpoints that have failed in a row.
     failures: u32,
-    /// Whether the last measurement found no room, and no checkpoint in progress.
-    awaits_room: bool,
+    /// Whether the last measurement found no space, and no checkpoint in progress.
+    awaits_space: bool,
     /// The log's length at the last measurement.
     measured_at: u64,
-    /// The room that the next checkpoint and a snapshot need, and the free bytes beyond that room and a margin.
+    /// The space that the next checkpoint and a snapshot need, and the free bytes beyond that space and a margin.
     needed_bytes: u64,
     spare_bytes: u64,
     /// The free bytes that remain after the next checkpoint and the next segment, without a margin.
     unneeded_bytes: u64,
     pub(crate) space: DiskSpace,
-    /// The room for a snapshot, by rule 5.
+    /// The space for a snapshot, by rule 5.
     pub(crate) expected_snapshot_bytes: u64,
     /// The bytes of snapshots in the log since the newest checkpoint began.
     snapshot_bytes: u64,
     /// Whether a checkpoint must begin, however short the log is.
     is_requested: bool,
-    /// Whether an engine is merging its files, which takes room and then frees it.
+    /// Whether an engine is merging its files, which takes space and then frees it.
     pub(crate) is_compacting: bool,
     /// `needed_bytes` at the time when the spare bytes ran out.
-    needed_without_room: Option<u64>,
-    /// The room that an early checkpoint would also free in an engine's files.
+    needed_without_space: Option<u64>,
+    /// The space that an early checkpoint would also free in an engine's files.
     pub(crate) garbage_bytes: u64,
     /// The bytes that the log can take before it needs another segment.
     pub(crate) reserved_bytes: u64,
@@ -82,8 +82,8 @@ impl DiskPlan {
             pace_end: 0,
             running: None,
             failures: 0,
-            awaits_room: false,
-            needed_without_room: None,
+            awaits_space: false,
+            needed_without_space: None,
             measured_at: found.record_bytes,
             needed_bytes: 0,
             garbage_bytes: 0,
@@ -114,7 +114,7 @@ impl DiskPlan {
 
     /// `record_bytes` bounds the length of the next checkpoint.
     pub(crate) fn measure(&mut self, written_bytes: u64, free_bytes: u64, record_bytes: u64) {
-        let certain_room_bytes = self.snapshot_room_during_removal(written_bytes);
+        let certain_space_bytes = self.snapshot_space_during_removal(written_bytes);
         self.measured_at = written_bytes;
         let needed_bytes = record_bytes
             + self
@@ -122,11 +122,12 @@ impl DiskPlan {
                 .saturating_sub(self.snapshot_bytes);
         self.needed_bytes = needed_bytes;
         let next_segment_bytes = self.next_segment_bytes(free_bytes);
-        // The log takes its room a segment at a time.
+        // The log takes its space a segment at a time.
         let segment_bytes = next_segment_bytes.saturating_sub(self.reserved_bytes);
-        let checkpoint_room = self.uncopied_bytes(record_bytes) + self.grown_bytes(record_bytes);
-        self.unneeded_bytes = free_bytes.saturating_sub(checkpoint_room + segment_bytes);
-        // Writers need as much room during the next copy as they take during this one.
+        let checkpoint_need_bytes =
+            self.uncopied_bytes(record_bytes) + self.grown_bytes(record_bytes);
+        self.unneeded_bytes = free_bytes.saturating_sub(checkpoint_need_bytes + segment_bytes);
+        // Writers need as much space during the next copy as they take during this one.
         let snapshot_bytes = self.running.map_or(0, |running| running.snapshot_bytes);
         let later_bytes = self
             .log_during_copy()
@@ -139,10 +140,10 @@ impl DiskPlan {
         let puts_stop_at = uncopied_bytes + later_bytes + segment_bytes + margin;
         self.spare_bytes = free_bytes.saturating_sub(puts_stop_at);
         let delete_margin = self.step_bytes() / 4 + record_bytes / WORTHWHILE_PART;
-        let mut snapshots_leave_bytes = checkpoint_room + segment_bytes + delete_margin;
-        if let Some(room_bytes) = certain_room_bytes {
+        let mut snapshots_leave_bytes = checkpoint_need_bytes + segment_bytes + delete_margin;
+        if let Some(space_bytes) = certain_space_bytes {
             snapshots_leave_bytes =
-                snapshots_leave_bytes.min(free_bytes.saturating_sub(room_bytes));
+                snapshots_leave_bytes.min(free_bytes.saturating_sub(space_bytes));
         }
         self.space = DiskSpace {
             free_bytes,
@@ -152,26 +153,26 @@ impl DiskPlan {
             snapshots_leave_bytes,
             cache_bytes_max: self.cache_bytes_max(free_bytes, record_bytes),
         };
-        self.needed_without_room = self
-            .lacks_room()
-            .then(|| self.needed_without_room.unwrap_or(needed_bytes));
-        if self.awaits_room && !self.lacks_room() {
+        self.needed_without_space = self
+            .lacks_space()
+            .then(|| self.needed_without_space.unwrap_or(needed_bytes));
+        if self.awaits_space && !self.lacks_space() {
             // The likely cause of the failures is gone.
             self.failures = 0;
         }
-        self.awaits_room = self.lacks_room() && self.running.is_none();
+        self.awaits_space = self.lacks_space() && self.running.is_none();
     }
 
-    /// The snapshot room of the last measurement, minus the log written since. `None` unless a saved checkpoint removes old files.
-    /// During the removal the disk seems to lack room for the next checkpoint, which must not abort a snapshot.
-    fn snapshot_room_during_removal(&self, written_bytes: u64) -> Option<u64> {
+    /// The snapshot space of the last measurement, minus the log written since. `None` unless a saved checkpoint removes old files.
+    /// During the removal the disk seems to lack space for the next checkpoint, which must not abort a snapshot.
+    fn snapshot_space_during_removal(&self, written_bytes: u64) -> Option<u64> {
         if !self.running?.is_saved {
             return None;
         }
         let logged_bytes = written_bytes.saturating_sub(self.measured_at);
         Some(
             self.space
-                .snapshot_room_bytes()
+                .snapshot_space_bytes()
                 .saturating_sub(logged_bytes),
         )
     }
@@ -200,7 +201,7 @@ impl DiskPlan {
             .map_or(0, |it| self.measured_at.saturating_sub(it.began_at))
     }
 
-    /// New records stay in the part of the log that a checkpoint of `bytes` does not free. The one after it needs room for them, too.
+    /// New records stay in the part of the log that a checkpoint of `bytes` does not free. The one after it needs space for them, too.
     fn grown_bytes(&self, bytes: u64) -> u64 {
         let growth_bytes = bytes.saturating_sub(self.checkpoint_bytes);
         growth_bytes.min(self.log_during_copy() + self.segment_bytes)
@@ -271,17 +272,17 @@ impl DiskPlan {
         changed_bytes > 0 && freed_bytes >= self.spare_bytes.max(worthwhile_bytes)
     }
 
-    /// The length from which on writers wait. A new record needs room three times: in the log and in two checkpoints.
+    /// The length from which on writers wait. A new record needs space three times: in the log and in two checkpoints.
     pub(crate) fn log_end(&self) -> u64 {
         self.pace_end.min(self.measured_at + self.spare_bytes / 3)
     }
 
-    pub(crate) fn lacks_room(&self) -> bool {
+    pub(crate) fn lacks_space(&self) -> bool {
         self.spare_bytes == 0
     }
 
     pub(crate) fn is_overdrawn(&self) -> bool {
-        self.needed_without_room
+        self.needed_without_space
             .is_some_and(|bytes| self.needed_bytes > bytes + self.step_bytes() / 4)
     }
 
@@ -289,15 +290,15 @@ impl DiskPlan {
         self.is_overdrawn() && self.unneeded_bytes < self.step_bytes() / 8
     }
 
-    /// A single failure on a disk with room only makes writers wait for the next attempt.
+    /// A single failure on a disk with space only makes writers wait for the next attempt.
     pub(crate) fn keeps_failing(&self) -> bool {
-        self.failures > u32::from(!self.lacks_room())
+        self.failures > u32::from(!self.lacks_space())
     }
 
     pub(crate) fn is_exhausted(&self) -> bool {
-        let frees_room = self.running.is_some() || self.is_due() || self.is_compacting;
-        let gets_room = frees_room && !self.keeps_failing();
-        self.measured_at >= self.log_end() && !gets_room
+        let frees_space = self.running.is_some() || self.is_due() || self.is_compacting;
+        let gets_space = frees_space && !self.keeps_failing();
+        self.measured_at >= self.log_end() && !gets_space
     }
 
     pub(crate) fn begin(&mut self, written_bytes: u64) {

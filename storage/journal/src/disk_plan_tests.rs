@@ -49,7 +49,7 @@ impl Model {
     fn free_bytes(&self) -> u64 {
         self.disk_bytes
             .checked_sub(self.used_bytes())
-            .expect("the disk has room")
+            .expect("the disk has space")
     }
 
     fn measure(&mut self) {
@@ -163,7 +163,7 @@ proptest! {
     }
 
     #[test]
-    fn a_member_that_is_full_of_records_has_room_for_a_snapshot(disk_mib in 200..5000_u64, partitions in 1..20_u64) {
+    fn a_member_that_is_full_of_records_has_space_for_a_snapshot(disk_mib in 200..5000_u64, partitions in 1..20_u64) {
         let mut model = Model::new(disk_mib * MIB);
         for _ in 0..20_000 {
             model.plan.expected_snapshot_bytes = model.record_bytes / partitions;
@@ -171,12 +171,12 @@ proptest! {
             model.copy();
         }
         prop_assert!(model.plan.is_exhausted());
-        prop_assert!(model.plan.space.snapshot_room_bytes() >= model.record_bytes / partitions);
+        prop_assert!(model.plan.space.snapshot_space_bytes() >= model.record_bytes / partitions);
         prop_assert!(model.disk_bytes < 5 * model.record_bytes + 512 * MIB);
     }
 
     #[test]
-    fn a_disk_that_is_full_of_records_has_room_for_their_checkpoint(disk_mib in 100..2000_u64, puts_per_copy in 1..20_u64) {
+    fn a_disk_that_is_full_of_records_has_space_for_their_checkpoint(disk_mib in 100..2000_u64, puts_per_copy in 1..20_u64) {
         let mut model = Model::new(disk_mib * MIB);
         model.run(u64::MAX, puts_per_copy);
         prop_assert!(model.plan.is_exhausted());
@@ -201,19 +201,19 @@ fn the_limit_of_a_cache_stays_while_a_checkpoint_replaces_its_files() {
 }
 
 #[test]
-fn a_snapshot_keeps_its_room_while_a_checkpoint_removes_old_files() {
+fn a_snapshot_keeps_its_space_while_a_checkpoint_removes_old_files() {
     let mut plan = Model::new(0).plan;
     plan.begin(0);
     plan.copied(300 * MIB);
     plan.measure(0, 200 * MIB, 300 * MIB);
-    let room_bytes = plan.space.snapshot_room_bytes();
-    assert!(room_bytes > 10 * MIB);
+    let space_bytes = plan.space.snapshot_space_bytes();
+    assert!(space_bytes > 10 * MIB);
     plan.saved(300 * MIB);
     plan.measure(10 * MIB, 190 * MIB, 300 * MIB);
-    assert_eq!(plan.space.snapshot_room_bytes(), room_bytes - 10 * MIB);
+    assert_eq!(plan.space.snapshot_space_bytes(), space_bytes - 10 * MIB);
     plan.end(true);
     plan.measure(10 * MIB, 190 * MIB, 300 * MIB);
-    assert_eq!(plan.space.snapshot_room_bytes(), 0);
+    assert_eq!(plan.space.snapshot_space_bytes(), 0);
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn a_request_for_a_checkpoint_outlasts_a_full_disk_and_a_failure() {
 }
 
 #[test]
-fn records_that_grow_without_room_overdraw_the_plan() {
+fn records_that_grow_without_space_overdraw_the_plan() {
     let mut plan = Model::new(0).plan;
     for (free_mib, needed_mib, expected) in [
         (650, 400, (false, false)),
@@ -251,7 +251,7 @@ fn records_that_grow_without_room_overdraw_the_plan() {
 }
 
 #[test]
-fn failures_count_until_room_returns_between_two_attempts() {
+fn failures_count_until_space_returns_between_two_attempts() {
     let mut plan = Model::new(0).plan;
     for _ in 0..2 {
         plan.begin(0);

@@ -28,7 +28,7 @@ impl Default for DiskSpace {
 impl DiskSpace {
     /// The bytes that a member's catch-up may still take.
     #[must_use]
-    pub fn snapshot_room_bytes(&self) -> u64 {
+    pub fn snapshot_space_bytes(&self) -> u64 {
         self.free_bytes.saturating_sub(self.snapshots_leave_bytes)
     }
 

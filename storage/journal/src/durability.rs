@@ -10,7 +10,7 @@ pub const SEGMENT_BYTES: u64 = 128 << 20;
 pub const CHECKPOINT_AFTER_BYTES: u64 = 64 << 20;
 
 /// The length of a new segment, if `free_bytes` are free beside the next checkpoint.
-/// Short segments leave a small disk's room to checkpoints.
+/// Short segments leave a small disk's space to checkpoints.
 pub(crate) fn next_segment_bytes(segment_bytes: u64, free_bytes: u64) -> u64 {
     const FREE_PART: u64 = 8;
     const BYTES_MIN: u64 = 8 << 20;
@@ -56,9 +56,9 @@ pub struct Durability {
     pub directory: PathBuf,
     /// When a write is acknowledged.
     pub sync: SyncPolicy,
-    /// Length of a segment of the log, in bytes. Segments are shorter on a disk with little room.
+    /// Length of a segment of the log, in bytes. Segments are shorter on a disk with little space.
     pub segment_bytes: u64,
-    /// Minimum of log bytes between two checkpoints of the store, unless the disk has little room.
+    /// Minimum of log bytes between two checkpoints of the store, unless the disk has little space.
     pub checkpoint_after_bytes: u64,
     /// Called with messages for the operator of the server.
     pub notice: Arc<dyn Fn(String) + Send + Sync>,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// Whether the system reports a lack of space: on the disk, within a quota, or for the longest file that the process may
 /// write. The operation can be repeated when there is space.
 #[must_use]
-pub(crate) fn is_no_room(error: &io::Error) -> bool {
+pub(crate) fn is_no_space(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded | io::ErrorKind::FileTooLarge
@@ -16,9 +16,9 @@ pub(crate) fn is_no_room(error: &io::Error) -> bool {
 /// Why the journal accepts no more records.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum JournalFault {
-    /// There is no room. None of the waiting records counts as written, and they stay in the buffer: retry when there is
-    /// room.
-    #[error("there is no room on the disk for another segment of the log")]
+    /// There is no space. None of the waiting records counts as written, and they stay in the buffer: retry when there is
+    /// space.
+    #[error("there is no space on the disk for another segment of the log")]
     Full,
     /// A write or a sync failed, now or earlier. Records that were not synced before that may or may not survive, and no
     /// later attempt can make them durable.

@@ -13,7 +13,7 @@
 
 use crate::directory::Directory;
 use crate::durability::SyncPolicy;
-use crate::error::{JournalFault, is_no_room};
+use crate::error::{JournalFault, is_no_space};
 use crate::format::FileKind;
 use crate::write_buffer::WriteBuffer;
 use crate::writer::{Journal, PendingSync, Spare};
@@ -121,7 +121,7 @@ pub struct GroupCommit<D: Directory, S> {
 /// The files of the log and their state.
 struct LogFiles<D: Directory> {
     journal: Journal<D>,
-    /// Records that are being written, or wait for room.
+    /// Records that are being written, or wait for space.
     taken: WriteBuffer,
     /// With [`SyncPolicy::Always`], written records that are not synced.
     unsynced: WriteBuffer,
@@ -218,7 +218,7 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
         }
     }
 
-    /// Whether there is no room for another segment. Only writes that have begun are completed.
+    /// Whether there is no space for another segment. Only writes that have begun are completed.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Acquire)
@@ -297,7 +297,7 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
             return true;
         }
         let waiting = files.taken.bytes().len() + self.waiting_bytes();
-        let fits = waiting as u64 <= files.journal.room_bytes();
+        let fits = waiting as u64 <= files.journal.writable_bytes();
         if fits {
             // The log's state reports a fault.
             let _fault = self.write(&mut files);
@@ -372,7 +372,7 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
     /// syncs, and only once at a time.
     ///
     /// # Errors
-    /// [`JournalFault::Full`] if there is no room; the appended records then wait. Otherwise the log's permanent fault.
+    /// [`JournalFault::Full`] if there is no space; the appended records then wait. Otherwise the log's permanent fault.
     pub fn begin_sync(&self) -> Result<Option<PendingSync<D::File>>, JournalFault> {
         let mut files = self.files();
         self.write(&mut files)?;
@@ -441,27 +441,27 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
         Ok(())
     }
 
-    /// Reserves room for the next segment if it is time for that. Then updates the state: there is room if waiting records can
-    /// be written, and if the store has room, too (`has_room`).
+    /// Reserves space for the next segment if it is time for that. Then updates the state: there is space if waiting records can
+    /// be written, and if the store has enough, too (`has_space`).
     ///
     /// # Errors
     /// The system's error. The caller tries again.
-    pub fn prepare(&self, directory: &D, has_room: bool) -> io::Result<()> {
+    pub fn prepare(&self, directory: &D, has_space: bool) -> io::Result<()> {
         if self.fault().is_some() {
             return Ok(());
         }
         let was_full = self.is_full();
         let wanted = self.files().journal.spare_bytes_wanted();
-        let mut is_full = !has_room;
+        let mut is_full = !has_space;
         match wanted.map(|bytes| Spare::make(directory, bytes)) {
             None => {}
             Some(Ok(spare)) => self.files().journal.give_spare(spare),
-            Some(Err(error)) if is_no_room(&error) => is_full = true,
+            Some(Err(error)) if is_no_space(&error) => is_full = true,
             Some(Err(error)) => return Err(error),
         }
-        let has_room_again = was_full && !is_full;
+        let has_space_again = was_full && !is_full;
         // Some file systems reserve nothing, so only a write tells.
-        if has_room_again && self.write(&mut self.files()).is_err() {
+        if has_space_again && self.write(&mut self.files()).is_err() {
             return Ok(());
         }
         let (success, failure) = (Ordering::AcqRel, Ordering::Acquire);
@@ -469,8 +469,8 @@ impl<D: Directory, S: CommitSignals> GroupCommit<D, S> {
         let _changed = self
             .is_full
             .compare_exchange(was_full, is_full, success, failure);
-        if has_room_again {
-            // Answers wait for the records that had no room.
+        if has_space_again {
+            // Answers wait for the records that had no space.
             self.want_synced(self.last());
         }
         Ok(())

@@ -4,7 +4,7 @@
 //! ```text
 //!  append -> WriteBuffer -> write -> segment file -> sync      [write_buffer, writer]
 //!  many threads do so at once                                  [group_commit, commit_schedule]
-//!  checkpoints keep pace, and always have room                 [disk_plan, disk_budget]
+//!  checkpoints keep pace, and always have space                [disk_plan, disk_budget]
 //!
 //!  open: newest checkpoint, then the records after it          [recovery, checkpoint]
 //!  open_for_backup: the same files, for a copy                 [backup]

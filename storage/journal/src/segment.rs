@@ -67,9 +67,9 @@ impl<F: File> Segment<F> {
         self.file.write_at(bytes, self.end)
     }
 
-    /// Continues in a recovered segment, which ends with its last record. It accepts `room_bytes` more bytes, if the disk has
+    /// Continues in a recovered segment, which ends with its last record. It accepts `writable_bytes` more bytes, if the disk has
     /// them.
-    pub(crate) fn resume(old: LastSegment<F>, room_bytes: u64) -> Self {
+    pub(crate) fn resume(old: LastSegment<F>, writable_bytes: u64) -> Self {
         let end = old.end;
         Self {
             file: Arc::new(old.file),
@@ -78,7 +78,7 @@ impl<F: File> Segment<F> {
             end,
             synced: end,
             filled: end,
-            bytes: end + MARKS_BYTES + room_bytes,
+            bytes: end + MARKS_BYTES + writable_bytes,
         }
     }
 

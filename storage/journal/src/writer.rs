@@ -5,7 +5,7 @@
 
 use crate::directory::{Directory, File};
 use crate::durability::next_segment_bytes;
-use crate::error::{JournalFault, OpenError, is_no_room};
+use crate::error::{JournalFault, OpenError, is_no_space};
 use crate::format::{
     FileKind, FramedRecord, HEADER_BYTES, Header, SPARE_SEGMENT, UNFINISHED_SEGMENT,
 };
@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
-/// Bytes that may still be written to the last segment if there is no room for another. They are for the few records without
+/// Bytes that may still be written to the last segment if there is no space for another. They are for the few records without
 /// which a cluster member cannot even serve reads, such as votes.
 const FULL_BYTES: u64 = 64 << 10;
 
@@ -26,7 +26,7 @@ const FULL_BYTES: u64 = 64 << 10;
 pub struct Options {
     /// The id of the store, in the header of every file. It is set when the store is created.
     pub store: [u8; 16],
-    /// Length of a segment. A segment is longer if a single write needs more, and shorter on a disk with little room.
+    /// Length of a segment. A segment is longer if a single write needs more, and shorter on a disk with little space.
     pub segment_bytes: u64,
     /// How many bytes of a segment are filled with zeros at once before records are written there; 0 turns this off. The
     /// system allocates pages faster this way than one by one. This pays off with many short writes between two syncs.
@@ -69,7 +69,7 @@ impl<F: File> Spare<F> {
     /// Allocates a spare segment of `bytes` bytes in the directory, which must have no other spare.
     ///
     /// # Errors
-    /// The system's error; see [`is_no_room`].
+    /// The system's error; see [`is_no_space`].
     pub fn make<D: Directory<File = F>>(directory: &D, bytes: u64) -> io::Result<Self> {
         let file = directory.create(SPARE_SEGMENT, bytes)?;
         match file.sync() {
@@ -134,7 +134,7 @@ impl<F: File> SegmentRotation<F> {
 
 impl<D: Directory> Journal<D> {
     /// Continues after record `last`, in a new segment. `closed` has the first sequence numbers of the older segments, and
-    /// `found` the state of the store. If there is no room for a new segment, the journal continues in `old`, the last
+    /// `found` the state of the store. If there is no space for a new segment, the journal continues in `old`, the last
     /// existing one.
     pub(crate) fn behind(
         directory: D,
@@ -149,14 +149,14 @@ impl<D: Directory> Journal<D> {
             sequence: last + 1,
         };
         let system = |cause| OpenError::system(&FileKind::Segment.name(last + 1), cause);
-        // Until the first measurement, the room for two copies of everything that was read.
+        // Until the first measurement, the space for two copies of everything that was read.
         let kept_bytes = 2 * (found.checkpoint_bytes + found.record_bytes);
         let free_bytes = directory.free_bytes().saturating_sub(kept_bytes);
         let bytes = next_segment_bytes(options.segment_bytes, free_bytes);
         let file = directory.create(UNFINISHED_SEGMENT, bytes);
         let begin = |file| Segment::begin(&directory, (file, UNFINISHED_SEGMENT), header, bytes);
         let active = match (file.and_then(begin), old) {
-            (Err(error), Some(old)) if is_no_room(&error) && old.last == last => {
+            (Err(error), Some(old)) if is_no_space(&error) && old.last == last => {
                 closed.retain(|first| *first != old.first);
                 Segment::resume(old, FULL_BYTES.min(bytes / 4))
             }
@@ -205,27 +205,27 @@ impl<D: Directory> Journal<D> {
 
     /// Returns the number of bytes that can be written before another segment is needed.
     #[must_use]
-    pub fn room_bytes(&self) -> u64 {
-        let room = |segment: &Segment<D::File>| {
+    pub fn writable_bytes(&self) -> u64 {
+        let writable = |segment: &Segment<D::File>| {
             let end = segment.end + MARKS_BYTES;
             segment.bytes.saturating_sub(end)
         };
-        let next = self.next.as_ref().map_or(u64::MAX, room);
-        room(&self.active).min(next)
+        let next = self.next.as_ref().map_or(u64::MAX, writable);
+        writable(&self.active).min(next)
     }
 
     /// Writes the records of `tail`, which must follow the last written one. They then survive the end of this process, but
     /// not yet a crash of the machine. The caller clears `tail` afterwards.
     ///
     /// # Errors
-    /// [`JournalFault::Full`] when there is no room. Any other fault is permanent.
+    /// [`JournalFault::Full`] when there is no space. Any other fault is permanent.
     pub fn write(&mut self, tail: &WriteBuffer) -> Result<(), JournalFault> {
         self.check()?;
         if tail.last() == self.written {
             return Ok(());
         }
         let bytes = tail.bytes().len() as u64;
-        if bytes > self.room_bytes() {
+        if bytes > self.writable_bytes() {
             self.rotate(bytes)?;
         }
         self.put(tail.bytes())?;
@@ -296,17 +296,17 @@ impl<D: Directory> Journal<D> {
         (self.bytes_until_spare() == 0).then(|| self.next_segment_bytes())
     }
 
-    /// The bytes that can be written before the journal takes more room on the disk.
+    /// The bytes that can be written before the journal takes more space on the disk.
     pub(crate) fn bytes_until_spare(&self) -> u64 {
         if let Some(spare) = &self.spare {
-            return self.room_bytes() + spare.bytes / 2;
+            return self.writable_bytes() + spare.bytes / 2;
         }
         let longest = self.options.segment_bytes;
         let active_bytes = self
             .active
             .bytes
             .clamp(next_segment_bytes(longest, 0), longest);
-        (self.room_bytes() + 1).saturating_sub(active_bytes / 2)
+        (self.writable_bytes() + 1).saturating_sub(active_bytes / 2)
     }
 
     fn next_segment_bytes(&self) -> u64 {
@@ -327,7 +327,7 @@ impl<D: Directory> Journal<D> {
     /// The permanent fault of the journal, if it has one.
     pub fn begin_rotation(&mut self) -> Result<Option<SegmentRotation<D::File>>, JournalFault> {
         self.check()?;
-        let is_time = self.next.is_none() && self.room_bytes() < self.active.bytes * 3 / 8;
+        let is_time = self.next.is_none() && self.writable_bytes() < self.active.bytes * 3 / 8;
         let Some(spare) = self.spare.take_if(|_| is_time) else {
             return Ok(None);
         };
@@ -338,7 +338,7 @@ impl<D: Directory> Journal<D> {
         };
         let name = header.kind.name(header.sequence);
         match spare.file.write_at(&header.encode(), 0) {
-            Err(error) if is_no_room(&error) => {
+            Err(error) if is_no_space(&error) => {
                 self.spare = Some(spare);
                 return Ok(None);
             }
@@ -421,7 +421,7 @@ impl<D: Directory> Journal<D> {
         for segment in [&mut self.active].into_iter().chain(&mut self.next) {
             match segment.put(bytes, &self.zeros) {
                 // Partly written records are written again later.
-                Err(error) if is_no_room(&error) => return Err(JournalFault::Full),
+                Err(error) if is_no_space(&error) => return Err(JournalFault::Full),
                 written => latch(&mut self.fault, &segment.name, written)?,
             }
         }
@@ -440,7 +440,7 @@ impl<D: Directory> Journal<D> {
         self.active = next;
     }
 
-    /// Begins a segment with room for `bytes` bytes, after all earlier records are durable.
+    /// Begins a segment with space for `bytes` bytes, after all earlier records are durable.
     fn rotate(&mut self, bytes: u64) -> Result<(), JournalFault> {
         if self.next.is_some() {
             return Err(JournalFault::Full);
@@ -462,7 +462,7 @@ impl<D: Directory> Journal<D> {
         let next = self.unused(needed).and_then(|(file, name, bytes)| {
             Segment::begin(&self.directory, (file, name), header, bytes)
         });
-        if next.as_ref().is_err_and(is_no_room) {
+        if next.as_ref().is_err_and(is_no_space) {
             return Err(JournalFault::Full);
         }
         let next = next.map_err(|cause| {
@@ -475,7 +475,7 @@ impl<D: Directory> Journal<D> {
         Ok(())
     }
 
-    /// Returns a file with room for `bytes` bytes, its name and its length.
+    /// Returns a file with space for `bytes` bytes, its name and its length.
     fn unused(&mut self, bytes: u64) -> io::Result<(D::File, &'static str, u64)> {
         match self.spare.take() {
             Some(spare) if spare.bytes >= bytes => Ok((spare.file, SPARE_SEGMENT, spare.bytes)),

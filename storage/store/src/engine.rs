@@ -54,7 +54,7 @@ pub struct Usage {
 /// time, also to the same partitions.
 pub trait Engine: Send + Sync + 'static {
     /// Applies `window` in order and passes each answer to `answers`. It stops before the first operation whose answer has no
-    /// room there, without applying that operation. Returns the number of applied operations. Counts executed and refused
+    /// space there, without applying that operation. Returns the number of applied operations. Counts executed and refused
     /// operations in `counters`.
     ///
     /// The caller guarantees that keys and values keep the protocol's limits, and that every `partition` is below the number of
@@ -450,17 +450,17 @@ pub trait DiskEngine: Send + Sync {
     /// Whether so much data waits for a flush or for compaction that the caller should pause its writes.
     fn is_behind(&self) -> bool;
 
-    /// The room on the disk that the next flush and compaction may need before they free any.
+    /// The space on the disk that the next flush and compaction may need before they free any.
     fn scratch_bytes(&self) -> u64 {
         0
     }
 
-    /// Whether a compaction is running. Its output takes room before its input is removed.
+    /// Whether a compaction is running. Its output takes space before its input is removed.
     fn is_compacting(&self) -> bool {
         false
     }
 
-    /// An estimate of the room that [`compact`](Self::compact) would free; 0 if it may need more than `free_bytes`.
+    /// An estimate of the space that [`compact`](Self::compact) would free; 0 if it may need more than `free_bytes`.
     fn garbage_bytes(&self, _free_bytes: u64) -> u64 {
         0
     }
@@ -527,7 +527,7 @@ impl From<OutOfMemory> for Refusal {
     }
 }
 
-/// Refuses an operation and counts it; returns `false` if the answer has no room.
+/// Refuses an operation and counts it; returns `false` if the answer does not fit.
 pub fn answer_refused(
     position: Position,
     reason: Refusal,
@@ -555,7 +555,7 @@ pub(crate) fn answer_put(
         counters.puts += 1;
     } else {
         counters.refused += 1;
-        // This answer fits where the other did: answers without a value need the same room.
+        // This answer fits where the other did: answers without a value need the same space.
         answers.rewind(mark);
         answers.answer(position, Answer::Refused(Refusal::OutOfMemory));
     }

@@ -52,7 +52,7 @@ pub enum EvictionPolicy {
 pub struct Evictor {
     policy: EvictionPolicy,
     max_bytes: u64,
-    /// The live bytes for which the disk has room.
+    /// The live bytes for which the disk has space.
     disk_bytes_max: AtomicU64,
     scores: UseScores,
     progress: Box<SearchProgress>,
@@ -99,7 +99,7 @@ impl Evictor {
         self.policy
     }
 
-    /// Makes a single server also evict once its records exceed `bytes`, because its disk has no room for more.
+    /// Makes a single server also evict once its records exceed `bytes`, because its disk has no space for more.
     pub fn limit_by_disk(&self, bytes: Option<u64>) {
         self.disk_bytes_max
             .store(bytes.unwrap_or(u64::MAX), Relaxed);
@@ -127,9 +127,9 @@ impl Evictor {
         self.scores.count(key)
     }
 
-    /// The room that the store should have before it takes `put_bytes`. `None` if that would cost most of its records.
+    /// The free memory that the store should have before it takes `put_bytes`. `None` if that would cost most of its records.
     #[must_use]
-    pub fn wanted_room(&self, put_bytes: u64) -> Option<u64> {
+    pub fn wanted_free_bytes(&self, put_bytes: u64) -> Option<u64> {
         let reserve = memory_limit::full_below(self.max_bytes) * 5 / 4;
         (put_bytes <= self.max_bytes / 2).then_some(put_bytes + reserve)
     }
@@ -153,8 +153,8 @@ impl Evictor {
 
     /// Whether a single server should evict before it takes `put_bytes`.
     #[must_use]
-    pub fn lacks_room(&self, engine: &dyn Exportable, put_bytes: u64) -> bool {
-        let Some(wanted) = self.wanted_room(put_bytes) else {
+    pub fn lacks_memory(&self, engine: &dyn Exportable, put_bytes: u64) -> bool {
+        let Some(wanted) = self.wanted_free_bytes(put_bytes) else {
             return false;
         };
         let disk_bytes_max = self.disk_bytes_max.load(Relaxed);
@@ -162,11 +162,11 @@ impl Evictor {
         if exceeds_disk && self.can_shrink_to(engine, disk_bytes_max) {
             return true;
         }
-        if memory_limit::has_room(engine, self.max_bytes, wanted) {
+        if memory_limit::has_free_memory(engine, self.max_bytes, wanted) {
             return false;
         }
         self.policy == EvictionPolicy::Any
-            || memory_limit::free_bytes(engine, self.max_bytes)
+            || memory_limit::bytes_until_limit(engine, self.max_bytes)
                 < put_bytes.saturating_add(self.reserve_bytes_max(engine))
     }
 

@@ -84,7 +84,7 @@ impl KeyLister {
         Ok(bytes)
     }
 
-    /// Answers with a [page](Self::page); returns `false` if it has no room.
+    /// Answers with a [page](Self::page); returns `false` if it does not fit.
     pub fn answer(
         page: Result<Vec<u8>, Refusal>,
         position: Position,

@@ -31,45 +31,49 @@ pub fn engine_limit(max_bytes: Option<u64>) -> Option<u64> {
 
 /// The bytes that puts may still take in `engine`.
 #[must_use]
-pub fn room_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
-    room_beside(engine, max_bytes, MemoryUse::of(engine))
+pub fn free_memory_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
+    free_memory_beside(engine, max_bytes, MemoryUse::of(engine))
 }
 
-fn room_beside(engine: &(impl Engine + ?Sized), max_bytes: u64, used: MemoryUse) -> u64 {
+fn free_memory_beside(engine: &(impl Engine + ?Sized), max_bytes: u64, used: MemoryUse) -> u64 {
     let headroom = max_bytes / HEADROOM_PART;
     let max_bytes = max_bytes.saturating_add(engine.read_version_bytes());
     let for_records = (max_bytes - headroom).saturating_sub(used.live_bytes);
     for_records.min(max_bytes.saturating_sub(used.memory_bytes))
 }
 
-/// Whether the calling thread can use `wanted_bytes` of the [`room_bytes`]. Free blocks that other threads cache count as used,
+/// Whether the calling thread can use `wanted_bytes` of the [`free_memory_bytes`]. Free blocks that other threads cache count as used,
 /// up to a small part of the limit. So a full cache reads their counts once per page of victims, and not for each window.
 #[must_use]
-pub(crate) fn has_room(engine: &(impl Engine + ?Sized), max_bytes: u64, wanted_bytes: u64) -> bool {
-    room_beside(engine, max_bytes, engine.memory_bounds()) >= wanted_bytes
-        || room_bytes(engine, max_bytes) >= wanted_bytes + max_bytes / CACHED_PART
+pub(crate) fn has_free_memory(
+    engine: &(impl Engine + ?Sized),
+    max_bytes: u64,
+    wanted_bytes: u64,
+) -> bool {
+    free_memory_beside(engine, max_bytes, engine.memory_bounds()) >= wanted_bytes
+        || free_memory_bytes(engine, max_bytes) >= wanted_bytes + max_bytes / CACHED_PART
 }
 
 /// The bytes until `engine` has reached its limit, with the headroom.
 #[must_use]
-pub fn free_bytes(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
+pub fn bytes_until_limit(engine: &(impl Engine + ?Sized), max_bytes: u64) -> u64 {
     let max_bytes = max_bytes.saturating_add(engine.read_version_bytes());
     max_bytes.saturating_sub(engine.memory_bytes())
 }
 
-/// Whether a store with this room counts as full: it refuses the longest values, or is about to.
+/// Whether a store with this much free memory counts as full: it refuses the longest values, or is about to.
 #[must_use]
-pub fn is_full(room_bytes: u64, max_bytes: u64) -> bool {
-    room_bytes < full_below(max_bytes)
+pub fn is_full(free_memory_bytes: u64, max_bytes: u64) -> bool {
+    free_memory_bytes < full_below(max_bytes)
 }
 
 /// Tells the operator of a full store what is free, what is needed, and the cure.
 #[must_use]
-pub fn shortage(room_bytes: u64, max_bytes: u64) -> String {
+pub fn shortage(free_memory_bytes: u64, max_bytes: u64) -> String {
     format!(
         "--max-memory {} leaves {} free, and each put in progress needs up to {}: delete records, or raise --max-memory and any container's limit",
         size_text(max_bytes),
-        size_text(room_bytes),
+        size_text(free_memory_bytes),
         size_text(block_bytes(VALUE_BYTES_MAX)),
     )
 }
@@ -127,7 +131,7 @@ pub struct Reservation {
 }
 
 impl Reservations {
-    /// Reserves `bytes` of `room_bytes`, which `servers` servers may be filling at the same time. Each of them uses only its
+    /// Reserves `bytes` of `free_memory_bytes`, which `servers` servers may be filling at the same time. Each of them uses only its
     /// share, except for one reservation: so every put that fits is admitted in the end.
     ///
     /// # Errors
@@ -135,10 +139,10 @@ impl Reservations {
     pub fn reserve(
         &self,
         bytes: u64,
-        room_bytes: u64,
+        free_memory_bytes: u64,
         servers: u64,
     ) -> Result<Reservation, Refusal> {
-        if bytes > room_bytes {
+        if bytes > free_memory_bytes {
             return Err(Refusal::OutOfMemory);
         }
         let before = self.0.fetch_add(bytes, Ordering::Relaxed);
@@ -146,7 +150,7 @@ impl Reservations {
             all: self.clone(),
             bytes,
         };
-        match before == 0 || before + bytes <= room_bytes / servers {
+        match before == 0 || before + bytes <= free_memory_bytes / servers {
             true => Ok(reservation),
             false => Err(Refusal::Busy),
         }
@@ -164,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cache_of_another_thread_costs_only_a_small_part_of_the_room() {
+    fn the_cache_of_another_thread_costs_only_a_small_part_of_the_free_memory() {
         use crate::Exportable;
         let engine = crate::Partitioned::new(1, None);
         engine.import(0, b"own", &[7; 1]).unwrap();
@@ -177,10 +181,10 @@ mod tests {
         });
         let cached_bytes = engine.memory_bounds().live_bytes - engine.live_bytes();
         for max_bytes in [64 << 10, 64 << 20] {
-            let room = room_bytes(&engine, max_bytes);
-            let usable = room - cached_bytes.min(max_bytes / CACHED_PART);
-            assert!(has_room(&engine, max_bytes, usable));
-            assert!(!has_room(&engine, max_bytes, usable + 1));
+            let free = free_memory_bytes(&engine, max_bytes);
+            let usable = free - cached_bytes.min(max_bytes / CACHED_PART);
+            assert!(has_free_memory(&engine, max_bytes, usable));
+            assert!(!has_free_memory(&engine, max_bytes, usable + 1));
         }
         assert!(cached_bytes > (64 << 10) / CACHED_PART);
     }

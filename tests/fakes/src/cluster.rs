@@ -449,7 +449,7 @@ fn write_answers(
     writer.finish(last);
 }
 
-fn answer_of<'a>(outcome: &'a WriteOutcome, versions: bool, room: &'a mut Vec<u8>) -> Answer<'a> {
+fn answer_of<'a>(outcome: &'a WriteOutcome, versions: bool, buffer: &'a mut Vec<u8>) -> Answer<'a> {
     match outcome {
         WriteOutcome::Stored { version } if versions => Answer::StoredAs { version: *version },
         WriteOutcome::Stored { .. } => Answer::Stored,
@@ -458,11 +458,11 @@ fn answer_of<'a>(outcome: &'a WriteOutcome, versions: bool, room: &'a mut Vec<u8
             Answer::Refused(Refusal::VersionMismatch { found: *found })
         }
         WriteOutcome::Value { version, value } => {
-            room.extend_from_slice(value);
+            buffer.extend_from_slice(value);
             if versions {
-                room.extend_from_slice(&version.to_le_bytes());
+                buffer.extend_from_slice(&version.to_le_bytes());
             }
-            Answer::Value(room)
+            Answer::Value(buffer)
         }
         WriteOutcome::Missing => Answer::Missing,
         WriteOutcome::Forgotten => Answer::Refused(Refusal::Forgotten),

@@ -58,7 +58,7 @@ impl PipelinedRequest for Recorder {
             (partition, None) => frame.get(*partition, 1, b"k"),
             (partition, Some(value)) => frame
                 .put(*partition, 1, b"k", value.len())
-                .map(|room| room.copy_from_slice(value))
+                .map(|target| target.copy_from_slice(value))
                 .is_some(),
         }
     }

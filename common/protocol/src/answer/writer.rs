@@ -176,14 +176,14 @@ impl<'a> AnswerWriter<'a> {
         debug_assert!(value_bytes <= VERSIONED_VALUE_BYTES_MAX);
         let header_bytes = 1 + varint_bytes(value_bytes as u64);
         let answer_bytes = header_bytes + value_bytes;
-        if !self.make_room(position, answer_bytes) {
+        if !self.ensure_space(position, answer_bytes) {
             return None;
         }
         let at = self.state.filled;
         self.state.value_at = at;
         self.state.filled = at + answer_bytes as u32;
         let answer = &mut self.out.bytes[at as usize..][..answer_bytes];
-        Some(value_room(answer, value_bytes))
+        Some(value_part(answer, value_bytes))
     }
 
     #[inline(always)]
@@ -206,7 +206,7 @@ impl<'a> AnswerWriter<'a> {
             .get_mut(at..self.frame_end)
             .unwrap_or_default();
         let header_bytes = 1 + varint_bytes(value_bytes as u64);
-        let room = match rest {
+        let target = match rest {
             [tag, length, rest @ ..] if value_bytes <= ONE_BYTE_MAX.into() => {
                 *tag = TAG_VALUE;
                 *length = value_bytes as u8;
@@ -214,10 +214,10 @@ impl<'a> AnswerWriter<'a> {
             }
             _ => rest
                 .get_mut(..header_bytes + value_bytes)
-                .map(|answer| value_room(answer, value_bytes)),
+                .map(|answer| value_part(answer, value_bytes)),
         };
-        let Some(room) = room else { return false };
-        if !fill(room) {
+        let Some(target) = target else { return false };
+        if !fill(target) {
             return false;
         }
         self.state.value_at = at as u32;
@@ -244,7 +244,7 @@ impl<'a> AnswerWriter<'a> {
     pub(crate) fn repeat(&mut self, position: Position) -> bool {
         let fits = self.has_references()
             && self.state.value_at != 0
-            && self.make_room(position, REFERENCE_BYTES_MAX);
+            && self.ensure_space(position, REFERENCE_BYTES_MAX);
         if fits {
             self.put_reference(self.state.filled as usize);
         }
@@ -287,15 +287,15 @@ impl<'a> AnswerWriter<'a> {
     pub fn answer(&mut self, position: Position, answer: Answer<'_>) -> bool {
         match answer {
             Answer::Value(value) => {
-                let room = self.value(position, value.len());
-                return room.map(|room| room.copy_from_slice(value)).is_some();
+                let target = self.value(position, value.len());
+                return target.map(|target| target.copy_from_slice(value)).is_some();
             }
             Answer::Records(records) => return self.records(position, records),
             Answer::Updated(bytes) => return self.string(position, TAG_UPDATED, bytes),
             Answer::Keys(bytes) => return self.string(position, TAG_KEYS, bytes),
             _ => {}
         }
-        if !self.make_room(position, STATUS_BYTES_MAX) {
+        if !self.ensure_space(position, STATUS_BYTES_MAX) {
             return false;
         }
         let at = self.state.filled as usize;
@@ -329,7 +329,7 @@ impl<'a> AnswerWriter<'a> {
 
     fn string(&mut self, position: Position, tag: u8, string: &[u8]) -> bool {
         let length = string.len() as u64;
-        let fits = self.make_room(position, 1 + varint_bytes(length) + string.len());
+        let fits = self.ensure_space(position, 1 + varint_bytes(length) + string.len());
         if fits {
             let bytes = &mut self.out.bytes;
             let at = put2(bytes, self.state.filled as usize, tag, None);
@@ -343,7 +343,7 @@ impl<'a> AnswerWriter<'a> {
     #[cold]
     fn records(&mut self, position: Position, records: Records<'_>) -> bool {
         let bytes = records.as_bytes();
-        let fits = self.make_room(position, 1 + bytes.len());
+        let fits = self.ensure_space(position, 1 + bytes.len());
         if fits {
             let answer = &mut self.out.bytes[self.state.filled as usize..][..1 + bytes.len()];
             answer[0] = TAG_RECORDS;
@@ -394,7 +394,7 @@ impl<'a> AnswerWriter<'a> {
     }
 
     #[inline]
-    fn make_room(&mut self, position: Position, answer_bytes: usize) -> bool {
+    fn ensure_space(&mut self, position: Position, answer_bytes: usize) -> bool {
         let state = &mut self.state;
         if state.next != position {
             return self.open_piece(position, answer_bytes);
@@ -444,7 +444,7 @@ impl<'a> AnswerWriter<'a> {
 
 /// Writes the header of an answer that ends with a value of `value_bytes`, and returns the space for the value.
 #[inline(always)]
-fn value_room(answer: &mut [u8], value_bytes: usize) -> &mut [u8] {
+fn value_part(answer: &mut [u8], value_bytes: usize) -> &mut [u8] {
     let (header, value) = answer.split_at_mut(answer.len() - value_bytes);
     header[0] = TAG_VALUE;
     crate::wire::put_varint(header, 1, value_bytes as u64);

@@ -13,7 +13,7 @@ pub struct EncodedOperations {
 }
 
 impl EncodedOperations {
-    /// No operations, and room for `bytes` of them, or for one group if that is less.
+    /// No operations, and capacity for `bytes` of them, or for one group if that is less.
     #[must_use]
     pub fn with_capacity(bytes: usize) -> Self {
         let mut encoded = Self::default();
@@ -37,8 +37,8 @@ impl EncodedOperations {
         self.count += 1;
     }
 
-    /// Adds a get faster than [`push`](Self::push), if its key has up to 250 bytes and there is spare room. Returns whether it did.
-    /// Spare room never reaches beyond [`GROUP_BYTES_MAX`], so the operations then still fit one group.
+    /// Adds a get faster than [`push`](Self::push), if its key has up to 250 bytes and there is spare capacity. Returns whether it did.
+    /// Spare capacity never reaches beyond [`GROUP_BYTES_MAX`], so the operations then still fit one group.
     #[inline(always)]
     pub fn try_push_get(&mut self, key: Key<'_>) -> bool {
         let Some(get_bytes) = write_get(&mut self.out.bytes[self.out.filled..], key) else {

@@ -27,17 +27,19 @@ pub(super) fn write_key(out: &mut SendBuffer, tag: u8, key: Key<'_>) {
     out.put_key(key);
 }
 
-/// Writes a get at the start of `room`, and returns its length. `None` if the key's length takes more than a byte, or `room` is
+/// Writes a get at the start of `target`, and returns its length. `None` if the key's length takes more than a byte, or `target` is
 /// shorter than the get or [`SHORT_GET_BYTES_MAX`].
 #[inline(always)]
-pub(super) fn write_get(room: &mut [u8], key: Key<'_>) -> Option<usize> {
+pub(super) fn write_get(target: &mut [u8], key: Key<'_>) -> Option<usize> {
     let get_bytes = 2 + key.len();
-    if key.len() > ONE_BYTE_MAX.into() || room.len() < SHORT_GET_BYTES_MAX || room.len() < get_bytes
+    if key.len() > ONE_BYTE_MAX.into()
+        || target.len() < SHORT_GET_BYTES_MAX
+        || target.len() < get_bytes
     {
         return None;
     }
-    room[0] = TAG_GET;
-    room[1] = key.len() as u8;
-    key.copy_to(&mut room[2..]);
+    target[0] = TAG_GET;
+    target[1] = key.len() as u8;
+    key.copy_to(&mut target[2..]);
     Some(get_bytes)
 }

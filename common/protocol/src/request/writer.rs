@@ -92,7 +92,7 @@ impl<'a> RequestWriter<'a> {
         self.add_gets(
             partition,
             #[inline(always)]
-            |room| write_get(room, keys.next()?),
+            |target| write_get(target, keys.next()?),
         )
     }
 
@@ -109,14 +109,14 @@ impl<'a> RequestWriter<'a> {
             return (0, 0);
         };
         let rest = self.out.filled..self.frame_start + REQUEST_FRAME_BYTES;
-        let mut room = self.out.bytes.get_mut(rest).unwrap_or_default();
-        let room_bytes = room.len();
+        let mut spare = self.out.bytes.get_mut(rest).unwrap_or_default();
+        let spare_bytes = spare.len();
         let mut gets = 0;
-        while let Some(get_bytes) = write(room) {
-            room = &mut room[get_bytes..];
+        while let Some(get_bytes) = write(spare) {
+            spare = &mut spare[get_bytes..];
             gets += 1;
         }
-        let written_bytes = room_bytes - room.len();
+        let written_bytes = spare_bytes - spare.len();
         self.out.filled += written_bytes;
         group.operations += gets as u16;
         (gets, written_bytes - 2 * gets)
@@ -163,7 +163,7 @@ impl<'a> RequestWriter<'a> {
         value_bytes: usize,
     ) -> Option<&mut [u8]> {
         let length_bytes = varint_bytes(value_bytes as u64);
-        if !self.make_room(partition, epoch, key.len(), length_bytes + value_bytes) {
+        if !self.ensure_space(partition, epoch, key.len(), length_bytes + value_bytes) {
             return None;
         }
         write_key(self.out, tag, key);
@@ -180,7 +180,7 @@ impl<'a> RequestWriter<'a> {
             (tag, None) => self.key_only(tag, partition, epoch, operation.key()),
             (tag, Some(value)) => self
                 .with_value(tag, partition, epoch, operation.key(), value.len())
-                .map(|room| room.copy_from_slice(value))
+                .map(|target| target.copy_from_slice(value))
                 .is_some(),
         }
     }
@@ -203,7 +203,7 @@ impl<'a> RequestWriter<'a> {
     /// Adds operations to the group that was [begun](Self::begin_group) last.
     ///
     /// # Panics
-    /// When no group is open. The group must have been begun with room for the operations.
+    /// When no group is open. The group must have been begun with space for the operations.
     pub fn encoded(&mut self, operations: &EncodedOperations) {
         let group = self.open.as_mut().expect("the caller has begun a group");
         group.operations += operations.count() as u16;
@@ -276,7 +276,7 @@ impl<'a> RequestWriter<'a> {
 
     #[inline]
     fn key_only(&mut self, tag: u8, partition: u32, epoch: u64, key: Key<'_>) -> bool {
-        let fits = self.make_room(partition, epoch, key.len(), 0);
+        let fits = self.ensure_space(partition, epoch, key.len(), 0);
         if fits {
             write_key(self.out, tag, key);
         }
@@ -286,7 +286,7 @@ impl<'a> RequestWriter<'a> {
     /// Makes space for an operation with a key of `key_bytes` and `value_field_bytes` more, in an open group of its partition.
     /// Returns `false` if it does not fit.
     #[inline]
-    fn make_room(
+    fn ensure_space(
         &mut self,
         partition: u32,
         epoch: u64,

@@ -54,8 +54,8 @@ proptest! {
         let mut writers = [&mut one_by_one, &mut together].map(|out| RequestWriter::begin(out, 1));
         let options = GroupOptions { versions: true, ..GroupOptions::default() };
         prop_assert!(writers.iter_mut().all(|writer| writer.begin_group((7, 1), &options, 12_000)));
-        for (room, drawn) in &parts {
-            let mut encoded = EncodedOperations::with_capacity(*room);
+        for (capacity, drawn) in &parts {
+            let mut encoded = EncodedOperations::with_capacity(*capacity);
             for (kind, key, value_bytes) in drawn {
                 let (key, value) = (key.into(), &vec![9; *value_bytes]);
                 let operation = match kind {
@@ -147,8 +147,8 @@ fn a_value_whose_copy_was_invalid_leaves_nothing_in_the_frame() {
             operation,
         };
         assert!(!writer.try_value(position, bytes + 1, |_| false));
-        assert!(writer.try_value(position, bytes, |room| {
-            room.fill(7);
+        assert!(writer.try_value(position, bytes, |target| {
+            target.fill(7);
             true
         }));
     }

@@ -46,8 +46,8 @@ fn write_one(writer: &mut RequestWriter<'_>, operation: &Owned, partition: u32) 
         Owned::Get(key) => writer.get(partition, 1, key),
         Owned::Delete(key) => writer.delete(partition, 1, key),
         Owned::Put(key, value) => match writer.put(partition, 1, key, value.len()) {
-            Some(room) => {
-                room.copy_from_slice(value);
+            Some(target) => {
+                target.copy_from_slice(value);
                 true
             }
             None => false,

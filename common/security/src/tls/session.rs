@@ -13,7 +13,7 @@ use crate::limits::SESSION_BYTES;
 #[derive(Debug)]
 pub(crate) struct TlsSession {
     connection: Connection,
-    /// Received bytes that follow those whose plain bytes had no room.
+    /// Received bytes that follow those whose plain bytes did not fit.
     held: Vec<u8>,
     /// Number of plain bytes whose sealed ones wait to be sent.
     unsent_bytes: usize,
@@ -33,7 +33,7 @@ impl TlsSession {
         }
     }
 
-    /// Uses received bytes, and appends the plain ones to `plain` as far as there is room. An empty slice is the end of the
+    /// Uses received bytes, and appends the plain ones to `plain` as far as they fit. An empty slice is the end of the
     /// stream. Call this only after [`take`](Self::take) has found nothing.
     pub(crate) fn receive(&mut self, mut sealed: &[u8], plain: &mut ReadBuf<'_>) -> io::Result<()> {
         loop {

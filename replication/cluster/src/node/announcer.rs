@@ -32,15 +32,15 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
     }
 
     pub(super) fn announcement(&self) -> Announcement {
-        // In this order, a copy that has lowered the room is always announced.
-        let memory = self.shared.room.own();
+        // In this order, a copy that has lowered the free memory is always announced.
+        let memory = self.shared.member_memory.own();
         // Deletes may not reach a full disk, so caches would evict all records for this server's sake.
-        let is_room_distorted =
-            self.shared.room.imports.has_duplicates() || self.shared.disks.is_full();
+        let is_memory_distorted =
+            self.shared.member_memory.imports.has_duplicates() || self.shared.disks.is_full();
         Announcement {
             features: FEATURES
                 | self.shared.disks.features()
-                | (u64::from(is_room_distorted) * HAS_DUPLICATES),
+                | (u64::from(is_memory_distorted) * HAS_DUPLICATES),
             memory,
             unix_nanos: Some(self.shared.wall_clock.unix_nanos()),
         }
@@ -48,7 +48,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
 
     pub(super) fn receive(&mut self, from: u64, announcement: Announcement) {
         let now = self.shared.started.elapsed();
-        self.shared.room.receive(from, announcement, now);
+        self.shared.member_memory.receive(from, announcement, now);
         self.shared.disks.receive(from, announcement.features);
         self.gate.receive(from, announcement.features);
         if let Some(wall) = announcement.unix_nanos.map(Duration::from_nanos) {

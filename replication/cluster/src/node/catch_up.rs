@@ -1,4 +1,4 @@
-//! Watches this member's replicas while they catch up. It gives their snapshots the facts that decide on room, and reports a lack of it.
+//! Watches this member's replicas while they catch up. It gives their snapshots the facts for their admission, and reports a shortage.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) struct CatchUpMonitor {
 }
 
 impl CatchUpMonitor {
-    /// The `shrunk` partition would make room on a full disk. Returns the shortage for which a snapshot waits.
+    /// The `shrunk` partition would free space on a full disk. Returns the shortage for which a snapshot waits.
     pub(super) fn update<E: Exportable, P: ProposalContext>(
         &mut self,
         shared: &NodeShared<E, P>,
@@ -41,7 +41,7 @@ impl CatchUpMonitor {
                 own_bytes: view.groups.get(&led.partition).map_or(0, |it| it.bytes),
                 entries: led.last + applied_entries,
                 at: view.now,
-                makes_room: shrunk == Some(led.partition),
+                frees_disk_space: shrunk == Some(led.partition),
             };
             partitions.insert(led.partition, facts);
             if let Some(local) = view.groups.get(&led.partition) {
@@ -49,8 +49,8 @@ impl CatchUpMonitor {
             }
         }
         let is_behind = |partition| lags.get(&partition).is_some_and(|lag| *lag > 0);
-        shared.import_room.update(partitions, is_behind);
-        let shortage = shared.import_room.shortage(&*shared.engine);
+        shared.import_resources.update(partitions, is_behind);
+        let shortage = shared.import_resources.shortage(&*shared.engine);
         self.report_shortage(shared, shortage.as_deref(), view.now);
         let is_explained = shortage.is_some() || shared.disks.is_full();
         let applied = view
@@ -78,7 +78,11 @@ impl CatchUpMonitor {
     ) {
         let Some(shortage) = shortage else {
             if self.shortage_reported.take().is_some() {
-                notice!(INFO, shared.notice, "no snapshot waits for room any more");
+                notice!(
+                    INFO,
+                    shared.notice,
+                    "no snapshot waits for capacity any more"
+                );
             }
             return;
         };

@@ -3,8 +3,8 @@
 use super::announcer::Announcer;
 use super::catch_up::CatchUpMonitor;
 use super::cluster_view::ClusterView;
-use super::disk_room::DiskDecisions;
 use super::events::Events;
+use super::member_disks::DiskDecisions;
 use super::reconcile::{Action, DirectoryChange};
 use super::service_reporter::ServiceReporter;
 use super::shared::{EndReason, NodeShared};
@@ -216,7 +216,7 @@ impl<E: Exportable, P: ProposalContext> EventLoop<E, P> {
         let pause = now.saturating_sub(self.last_reconciled);
         self.last_reconciled = now;
         let local = shared.local_replicas();
-        shared.update_room(&directory, &local, now);
+        shared.update_capacity(&directory, &local, now);
         self.announcer.set_clock(&directory, &local);
         let enabling = self.announcer.enable_updates(&directory);
         let directory_group = shared.directory_group().status();

@@ -146,8 +146,8 @@ async fn start_with<E: Exportable, P: ProposalContext>(
         Arc::clone(&shared.slots),
         Arc::clone(&shared.workers),
     )
-    .copying_within(Arc::clone(&shared.import_room))
-    .reserving_in(shared.room.reservations.clone());
+    .copying_within(Arc::clone(&shared.import_resources))
+    .reserving_in(shared.member_memory.reservations.clone());
     let replica = machine.watch();
     let (consensus, config) = (&shared.consensus, system::config());
     let (group, machine) = (incarnation::group(partition, incarnation), move || machine);

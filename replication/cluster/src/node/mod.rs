@@ -17,7 +17,7 @@
 //! | find and add other servers | `discovery`, `forward_limit`, `admission` |
 //! | decide, without I/O | `cluster_view`, [`reconcile`], `directory_voters`, `readiness`, `unsafe_recovery` |
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
-//! | admit puts and snapshots | `room`, `disk_room`, `catch_up` |
+//! | admit puts and snapshots | `member_memory`, `member_disks`, `catch_up` |
 //! | bound remembered outcomes | `outcome_release` |
 //! | agree on time and features | `announcer`, `member_clocks`, `update_gate` |
 //! | serve Redis' Sentinel mode and `INFO` | `service_reporter`, `availability`, `service_facts`, `questions` |
@@ -37,7 +37,6 @@ mod copy_options;
 mod directory_recovery;
 mod directory_voters;
 mod discovery;
-mod disk_room;
 mod drain;
 mod election_rate;
 mod event_loop;
@@ -49,6 +48,8 @@ mod join;
 mod leader_transfer;
 mod local_groups;
 mod member_clocks;
+mod member_disks;
+mod member_memory;
 mod outcome_release;
 mod own_name;
 pub mod peer_liveness;
@@ -56,7 +57,6 @@ mod questions;
 mod readiness;
 pub mod reconcile;
 mod restore;
-mod room;
 mod service_facts;
 mod service_reporter;
 mod settings;
@@ -70,10 +70,10 @@ mod unsafe_recovery;
 mod update_gate;
 
 pub use self::consistency_check::COUNT_ONLY;
-pub use self::disk_room::DiskRoom;
 pub use self::join::requests::ask_members;
 pub use self::local_groups::{LocalGroup, LocalGroups, PartitionGroup};
-pub use self::room::Room;
+pub use self::member_disks::MemberDisks;
+pub use self::member_memory::MemberMemory;
 pub use self::service_facts::ServiceFacts;
 pub use self::settings::{JoinMode, NodeSettings};
 pub use self::shared::{EndReason, OwnershipListener};
@@ -172,9 +172,9 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
         &self.shared.slots
     }
 
-    /// The room on the members' disks.
+    /// The free space on the members' disks.
     #[must_use]
-    pub fn disks(&self) -> &Arc<DiskRoom> {
+    pub fn disks(&self) -> &Arc<MemberDisks> {
         &self.shared.disks
     }
 
@@ -200,13 +200,17 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     #[cfg(feature = "simulation")]
     #[must_use]
     pub fn snapshot_partitions(&self) -> Vec<u32> {
-        self.shared.import_room.snapshot_partitions.lock().clone()
+        self.shared
+            .import_resources
+            .snapshot_partitions
+            .lock()
+            .clone()
     }
 
     /// The memory that puts may still take.
     #[must_use]
-    pub fn room(&self) -> &Arc<Room<E>> {
-        &self.shared.room
+    pub fn member_memory(&self) -> &Arc<MemberMemory<E>> {
+        &self.shared.member_memory
     }
 
     /// The facts for a Redis port.
@@ -218,7 +222,7 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// The ids of the servers whose memory is full, as far as this server knows.
     #[must_use]
     pub fn full_servers(&self) -> Vec<u64> {
-        self.shared.room.full_servers(self.shared.id)
+        self.shared.member_memory.full_servers(self.shared.id)
     }
 
     /// Gets read indexes for many partitions at once.

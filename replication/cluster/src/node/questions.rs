@@ -6,7 +6,7 @@
 //!          | 0x83 | number: u64 LE                 the member has no answer
 //! ```
 //!
-//! 1. Each peer gets one question at a time, so that long answers leave room for heartbeats. A silent peer delays no other.
+//! 1. Each peer gets one question at a time, so that long answers do not crowd out heartbeats. A silent peer delays no other.
 //! 2. A question ends with the first answer to it or to an equal one. It also ends when no peer is left to reply, or its caller gives up.
 //! 3. No message is resent, because a question may have an effect.
 

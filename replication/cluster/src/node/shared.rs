@@ -2,13 +2,13 @@
 
 use super::backup_snapshots::Snapshots;
 use super::cluster_view::ClusterView;
-use super::disk_room::DiskRoom;
 use super::election_rate::ElectionRate;
 use super::forward_limit::ForwardLimit;
 use super::identity::Identity;
 use super::local_groups::LocalGroups;
+use super::member_disks::MemberDisks;
+use super::member_memory::MemberMemory;
 use super::peer_liveness::PeerLiveness;
-use super::room::Room;
 use super::service_facts::ServiceFacts;
 use super::settings::Notice;
 use super::system::WallClock;
@@ -17,7 +17,7 @@ use crate::directory::Directory;
 use crate::gossip::{Load, LocalReplica};
 use crate::mutex::Mutex;
 use crate::state_machines::{
-    DirectoryMachine, DirectoryReceiver, ImportRoom, PartitionSlots, ProposalContext, Workers,
+    DirectoryMachine, DirectoryReceiver, ImportResources, PartitionSlots, ProposalContext, Workers,
 };
 use batchkv_consensus::{GroupHandle, Node as Consensus};
 use batchkv_protocol::ServerAddress;
@@ -67,8 +67,8 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     /// As stored on disk, if the server is durable.
     pub(super) identity: Mutex<Identity>,
     pub(super) engine: Arc<E>,
-    pub(super) room: Arc<Room<E>>,
-    pub(super) import_room: Arc<ImportRoom>,
+    pub(super) member_memory: Arc<MemberMemory<E>>,
+    pub(super) import_resources: Arc<ImportResources>,
     pub(super) service: Arc<ServiceFacts>,
     pub(super) clock: Arc<ClusterClock>,
     pub(super) wall_clock: WallClock,
@@ -90,7 +90,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) is_leaving: AtomicBool,
     /// Clients may not find the server yet, see [`own_name`](super::own_name).
     pub(super) awaits_name: AtomicBool,
-    pub(super) disks: Arc<DiskRoom>,
+    pub(super) disks: Arc<MemberDisks>,
     /// Snapshots that operators read.
     pub(super) snapshots: Snapshots,
     /// Partitions whose leadership an operator transferred away from this server, with the new leaders.
@@ -130,21 +130,21 @@ impl<E: Exportable, P: ProposalContext> NodeShared<E, P> {
     }
 
     /// Brings the limits of memory and disk up to date with the `local` replicas.
-    pub(super) fn update_room(
+    pub(super) fn update_capacity(
         &self,
         directory: &Directory,
         local: &BTreeMap<u32, LocalReplica>,
         now: Duration,
     ) {
-        self.room.imports.settle(now);
-        self.room.update(directory, local, now);
+        self.member_memory.imports.settle(now);
+        self.member_memory.update(directory, local, now);
         self.expect_checkpoint(local);
     }
 
-    /// Tells the journal the room for the next checkpoint, and for a snapshot of the largest `local` replica.
-    /// A checkpoint logs the writes to a partition while it copies it. The snapshot's room also covers those.
+    /// Tells the journal the disk space to keep for the next checkpoint, and for a snapshot of the largest `local` replica.
+    /// A checkpoint logs the writes to a partition while it copies it. The snapshot's space also covers those.
     fn expect_checkpoint(&self, local: &BTreeMap<u32, LocalReplica>) {
-        let record_bytes = self.room.imports.record_bytes(&*self.engine);
+        let record_bytes = self.member_memory.imports.record_bytes(&*self.engine);
         self.disks.own.expect_checkpoint(record_bytes);
         let largest_bytes = local.values().map(|replica| replica.bytes).max();
         self.disks

@@ -1,21 +1,21 @@
 //! The start of a member: restores its data, joins the cluster, starts its groups, and spawns its tasks.
 
 use super::backup_snapshots::Snapshots;
-use super::disk_room::DiskRoom;
 use super::event_loop::EventLoop;
 use super::identity::Identity;
 use super::join::driver::Joiner;
 use super::local_groups::LocalGroups;
+use super::member_disks::MemberDisks;
+use super::member_memory::MemberMemory;
 use super::peer_liveness::PeerLiveness;
 use super::restore::{EngineFactory, RestoredServer, RestoredStore};
-use super::room::Room;
 use super::settings::NodeSettings;
 use super::shared::NodeShared;
 use super::start_error::StartError;
 use super::{copy_options, directory_recovery, discovery, group_start, own_name, system};
 use crate::cluster_clock::ClusterClock;
 use crate::mutex::Mutex;
-use crate::state_machines::{DirectoryMachine, ImportRoom, ProposalContext, Workers};
+use crate::state_machines::{DirectoryMachine, ImportResources, ProposalContext, Workers};
 use batchkv_consensus::{DiskState, GroupHandle, Node as Consensus, RecoveredJournal};
 use batchkv_store::Exportable;
 use std::sync::atomic::AtomicBool;
@@ -63,7 +63,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         consensus.save_metadata(identity.encode().into()).await?;
     }
     let replicas = store.take_replicas();
-    let room = Arc::new(Room::new(
+    let member_memory = Arc::new(MemberMemory::new(
         Arc::clone(&store.engine),
         partitions,
         settings.max_memory_bytes,
@@ -78,12 +78,12 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         directory,
         directory_receiver,
         identity: Mutex::new(identity),
-        import_room: Arc::new(ImportRoom::new(
-            Arc::clone(&room.imports),
+        import_resources: Arc::new(ImportResources::new(
+            Arc::clone(&member_memory.imports),
             settings.container,
             disk,
         )),
-        room,
+        member_memory,
         service: Arc::default(),
         clock: Arc::new(ClusterClock::new(has_updates)),
         wall_clock: system::WallClock::of(settings.machine),
@@ -101,7 +101,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         is_ending: AtomicBool::new(false),
         is_leaving: AtomicBool::new(false),
         awaits_name: AtomicBool::new(false),
-        disks: Arc::new(DiskRoom::new(disk_state)),
+        disks: Arc::new(MemberDisks::new(disk_state)),
         snapshots: Snapshots::new(settings.move_bytes_per_second),
         transferred: Mutex::default(),
         other_clusters: Mutex::default(),

@@ -31,7 +31,7 @@ impl Neg for Cost {
 struct Edge {
     to: usize,
     /// Remaining capacity, in units.
-    room: usize,
+    residual: usize,
     cost: Cost,
     /// The part of the cost that rises with each further unit, if any.
     rising: Option<usize>,
@@ -79,11 +79,11 @@ impl FlowNetwork {
         rising: Option<usize>,
     ) -> usize {
         let edge = self.edges.len();
-        for (from, to, room, cost) in [(from, to, units, cost), (to, from, 0, -cost)] {
+        for (from, to, residual, cost) in [(from, to, units, cost), (to, from, 0, -cost)] {
             self.leaving[from].push(self.edges.len());
             let edge = Edge {
                 to,
-                room,
+                residual,
                 cost,
                 rising,
             };
@@ -100,22 +100,22 @@ impl FlowNetwork {
         let mut rising = Cost::default();
         rising.0[part] = match is_way_back {
             false => 2 * self.flow(edge) as i64 + 1,
-            true => 1 - 2 * self.edges[edge].room as i64,
+            true => 1 - 2 * self.edges[edge].residual as i64,
         };
         cost + rising
     }
 
     /// How many units go through `edge`.
     pub(super) fn flow(&self, edge: usize) -> usize {
-        self.edges[edge ^ 1].room
+        self.edges[edge ^ 1].residual
     }
 
     /// Sends as many units as the capacities allow, at the lowest total cost.
     pub(super) fn fill(&mut self) {
         while let Some(path) = self.cheapest_path() {
             for edge in path {
-                self.edges[edge].room -= 1;
-                self.edges[edge ^ 1].room += 1;
+                self.edges[edge].residual -= 1;
+                self.edges[edge ^ 1].residual += 1;
             }
         }
     }
@@ -132,8 +132,8 @@ impl FlowNetwork {
             is_queued[from] = false;
             let Some(so_far) = best[from] else { continue };
             for &edge in &self.leaving[from] {
-                let Edge { to, room, .. } = self.edges[edge];
-                if room == 0 {
+                let Edge { to, residual, .. } = self.edges[edge];
+                if residual == 0 {
                     continue;
                 }
                 let total = so_far + self.cost(edge);

@@ -230,7 +230,7 @@ pub(super) fn run<E: Engine>(
         &mut Counters::default(),
         &mut PlainOnly { now },
     );
-    debug_assert_eq!(applied, window.len(), "there is always room");
+    debug_assert_eq!(applied, window.len(), "every answer fits");
     match answers.is_refused {
         true => Err(ReplicaFault::OutOfMemory),
         false => Ok(()),

@@ -124,9 +124,9 @@ impl SnapshotCursor {
         while self.waiting.len() - self.fetched < CHUNK_BYTES
             && let Some(cursor) = self.cursor.take()
         {
-            let room = CHUNK_BYTES - (self.waiting.len() - self.fetched);
+            let spare_bytes = CHUNK_BYTES - (self.waiting.len() - self.fetched);
             let waiting = &mut self.waiting;
-            self.cursor = engine.export(partition, &cursor, room, &mut |key, stored| {
+            self.cursor = engine.export(partition, &cursor, spare_bytes, &mut |key, stored| {
                 snapshot::write_record(waiting, key, stored);
             });
             if self.cursor.is_none() {

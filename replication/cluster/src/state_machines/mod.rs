@@ -5,7 +5,7 @@
 
 mod directory;
 mod import_memory;
-mod import_room;
+mod import_resources;
 mod inline_apply;
 mod partition;
 mod partition_size;
@@ -20,8 +20,8 @@ pub use self::directory::DirectoryMachine;
 pub(crate) use self::directory::DirectoryReceiver;
 pub(crate) use self::directory::directory_after;
 pub(crate) use self::import_memory::ImportMemory;
-pub use self::import_room::ContainerMemory;
-pub(crate) use self::import_room::ImportRoom;
+pub use self::import_resources::ContainerMemory;
+pub(crate) use self::import_resources::ImportResources;
 pub(crate) use self::partition::PartitionSnapshot;
 pub use self::partition::{PartitionMachine, PartitionView};
 pub use self::partition_slots::PartitionSlots;

@@ -1,7 +1,7 @@
 //! A partition's replica as a state machine of its Raft group.
 
 use super::import_memory::RunningImport;
-use super::import_room::{ImportAttempt, ImportRoom};
+use super::import_resources::{ImportAttempt, ImportResources};
 use super::inline_apply::are_quick;
 use super::partition_size;
 use super::partition_slots::PartitionSlots;
@@ -44,7 +44,7 @@ struct ReplicaMember<E> {
     /// Number of imports in progress.
     imports: AtomicUsize,
     /// Empty for a replica that belongs to no server.
-    room: OnceLock<Arc<ImportRoom>>,
+    resources: OnceLock<Arc<ImportResources>>,
     /// Index of the newest entry whose effects the records may show. It is raised before the entry is applied.
     newest: AtomicU64,
     /// The partition's time. It is raised after the records have changed, and before a proposal is answered.
@@ -97,7 +97,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
                 replica: Mutex::new(replica),
                 import: AtomicU64::new(0),
                 imports: AtomicUsize::new(0),
-                room: OnceLock::new(),
+                resources: OnceLock::new(),
                 newest: AtomicU64::new(newest),
                 time: AtomicU64::new(time),
             }),
@@ -106,15 +106,15 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
         }
     }
 
-    /// Makes a snapshot of the partition wait or fail if the server has no room for it.
+    /// Makes a snapshot of the partition wait or fail if the server has too little memory or disk space for it.
     #[must_use]
-    pub(crate) fn copying_within(self, room: Arc<ImportRoom>) -> Self {
-        let _set_once = self.member.room.set(room);
+    pub(crate) fn copying_within(self, resources: Arc<ImportResources>) -> Self {
+        let _set_once = self.member.resources.set(resources);
         self
     }
 
     /// Makes other leaders' proposals count as puts in flight until they are applied. Otherwise this server would give their
-    /// room to its own partitions, too.
+    /// memory to its own partitions, too.
     #[must_use]
     pub(crate) fn reserving_in(self, reservations: Reservations) -> Self {
         Self {
@@ -296,7 +296,7 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
     fn backlog_reserver(&self) -> Option<BacklogReserver> {
         let reservations = self.reservations.clone();
         Some(Box::new(move |bytes| {
-            // Unbounded room refuses nothing.
+            // A reservation without a bound is never refused.
             Box::new(reservations.reserve(bytes, u64::MAX, 1))
         }))
     }
@@ -316,22 +316,22 @@ impl<E: Exportable, P: ProposalContext> StateMachine for PartitionMachine<E, P> 
 
     fn admits_import(&mut self) -> bool {
         let member = &self.member;
-        let room = member.room.get();
-        room.is_none_or(|room| {
-            room.admits(member.partition, member.record_bytes(), &*member.engine)
+        let resources = member.resources.get();
+        resources.is_none_or(|resources| {
+            resources.admits(member.partition, member.record_bytes(), &*member.engine)
         })
     }
 
     fn import(&mut self) -> PartitionImport<E> {
         let member = &self.member;
-        let room = member.room.get();
+        let resources = member.resources.get();
         let live_bytes = member.engine.live_bytes();
         PartitionImport {
             member: Arc::clone(&self.member),
             number: self.member.import.fetch_add(1, Ordering::Relaxed) + 1,
             import: None,
-            running: room.map(|it| it.memory.begin(member.record_bytes(), live_bytes)),
-            attempt: room.map(|it| it.begin(member.partition)),
+            running: resources.map(|it| it.memory.begin(member.record_bytes(), live_bytes)),
+            attempt: resources.map(|it| it.begin(member.partition)),
             _importing: ImportCounter::begin(&self.member),
         }
     }
@@ -435,7 +435,11 @@ impl<E: Exportable> SnapshotStream for PartitionSnapshot<E> {
             return None;
         }
         let id = self.id;
-        let max_bytes = self.member.room.get().and_then(|it| it.memory.max_bytes);
+        let max_bytes = self
+            .member
+            .resources
+            .get()
+            .and_then(|it| it.memory.max_bytes);
         let next = move |replica: &mut Replica<E>| {
             if let Some(max_bytes) = max_bytes {
                 replica.limit_snapshot(id, snapshot_bytes_max(max_bytes));
@@ -500,11 +504,11 @@ impl<E> Drop for ImportCounter<E> {
 }
 
 impl<E: Exportable> SnapshotImport for PartitionImport<E> {
-    fn check_room(&mut self, bytes: usize) -> Result<(), String> {
-        let (Some(room), Some(attempt)) = (self.member.room.get(), self.attempt) else {
+    fn check_capacity(&mut self, bytes: usize) -> Result<(), String> {
+        let (Some(resources), Some(attempt)) = (self.member.resources.get(), self.attempt) else {
             return Ok(());
         };
-        room.check_chunk(attempt, bytes as u64, &*self.member.engine)
+        resources.check_chunk(attempt, bytes as u64, &*self.member.engine)
     }
 
     async fn take(&mut self, chunk: Bytes) -> Result<(), String> {
@@ -558,11 +562,11 @@ fn take<E: Exportable>(
     let mut import = import.unwrap_or_else(begin);
     let mut taken = import.take(chunk).map_err(|error| error.to_string());
     let slots = member.slots.engine_partitions();
-    if let (Some(room), Some(attempt)) = (member.room.get(), attempt)
+    if let (Some(resources), Some(attempt)) = (member.resources.get(), attempt)
         && !member.has_records()
-        && let Err(reason) = room.memory.check_first_copy(&*member.engine, slots)
+        && let Err(reason) = resources.memory.check_first_copy(&*member.engine, slots)
     {
-        room.fail(attempt, Resource::RecordLimit);
+        resources.fail(attempt, Resource::RecordLimit);
         taken = Err(reason);
     }
     match taken {

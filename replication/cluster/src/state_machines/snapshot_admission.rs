@@ -3,7 +3,7 @@
 //! 1. A snapshot that clearly fits begins at once. Its size is the leader's estimate.
 //! 2. A snapshot that may not fit on the disk waits for a checkpoint, which frees the log. Then it is tried, whatever the estimate says.
 //! 3. After a snapshot has run out of a resource, snapshots wait until their estimate fits into that resource.
-//! 4. After two failures a snapshot waits for twice its estimate. Other load may have taken its room, so it gets a few later tries.
+//! 4. After two failures a snapshot waits for twice its estimate. Other load may have taken its resources, so it gets a few later tries.
 //! 5. No snapshot is tried whose estimate exceeds the container, because the kernel would kill the server.
 
 use std::collections::BTreeMap;
@@ -66,8 +66,8 @@ pub(crate) struct PartitionFacts {
     pub(crate) entries: u64,
     /// The time of these facts.
     pub(crate) at: Duration,
-    /// Whether the disk is full, and the snapshot would make room on it.
-    pub(crate) makes_room: bool,
+    /// Whether the disk is full, and the snapshot would free space on it.
+    pub(crate) frees_disk_space: bool,
 }
 
 /// A snapshot that has run out of a resource.
@@ -95,7 +95,7 @@ pub(crate) enum SnapshotDecision {
     Checkpoint,
 }
 
-/// The work that is about to change the free room of a member's disk.
+/// The work that is about to change the free space of a member's disk.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskActivity {
     pub(crate) awaits_checkpoint: bool,
@@ -131,8 +131,8 @@ impl PartitionFacts {
         let bytes = self.leader_bytes.max(1);
         let growth_bytes = bytes.saturating_sub(self.own_bytes);
         match resource {
-            Resource::Disk if self.makes_room => 0,
-            // New records need room in the log and in two checkpoints.
+            Resource::Disk if self.frees_disk_space => 0,
+            // New records need space in the log and in two checkpoints.
             Resource::Disk => bytes + 2 * growth_bytes,
             Resource::RecordLimit if self.own_bytes > 0 => 0,
             Resource::Container | Resource::RecordLimit => bytes,
@@ -214,8 +214,8 @@ impl SnapshotAdmission {
         if !clearly_fits && !std::mem::replace(&mut self.has_requested_checkpoint, true) {
             return SnapshotDecision::Checkpoint;
         }
-        let may_get_room = disk.awaits_checkpoint || disk.running_snapshots > 0;
-        if lacks_resource || !clearly_fits && may_get_room {
+        let may_gain_space = disk.awaits_checkpoint || disk.running_snapshots > 0;
+        if lacks_resource || !clearly_fits && may_gain_space {
             return SnapshotDecision::Wait;
         }
         let factor = self.factor(partition);
@@ -302,7 +302,7 @@ impl SnapshotAdmission {
             ),
         };
         Some(format!(
-            "partition {partition} waits for room for its snapshot; {lack}"
+            "partition {partition} waits for capacity for its snapshot; {lack}"
         ))
     }
 }
@@ -318,7 +318,7 @@ mod tests {
             own_bytes: 100 * MIB,
             entries,
             at: Duration::ZERO,
-            makes_room: false,
+            frees_disk_space: false,
         }
     }
 
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failure_all_snapshots_wait_until_the_disk_has_room() {
+    fn after_a_failure_all_snapshots_wait_until_the_disk_has_space() {
         let admission = &mut member_with(partition(100, 7));
         fail(admission);
         assert_eq!([0, 1].map(|it| decide(admission, it, 60)), [Wait; 2]);
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_member_stops_after_two_failures_and_asks_for_double_the_room() {
+    fn an_idle_member_stops_after_two_failures_and_asks_for_double_the_size() {
         let admission = &mut member_with(partition(100, 7));
         assert_eq!(fail_until_wait(admission, 120, 0), 2);
         let shortage = admission.shortage(&free(120, 1000)).unwrap();
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_member_makes_two_late_tries_because_reads_may_have_taken_the_room() {
+    fn an_idle_member_makes_two_late_tries_because_reads_may_have_taken_the_resources() {
         let admission = &mut member_with(partition(100, 7));
         for expected in [2, 1, 1, 0] {
             assert_eq!(fail_until_wait(admission, 120, 0), expected);

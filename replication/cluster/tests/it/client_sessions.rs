@@ -339,7 +339,7 @@ fn a_full_session_accepts_the_lowest_number_and_keeps_its_values() {
 }
 
 #[test]
-fn a_value_without_room_is_forgotten_and_says_so() {
+fn a_value_that_does_not_fit_is_forgotten_and_says_so() {
     let mut table = ClientSessions::default();
     table.open(1).unwrap();
     let short = value(100);

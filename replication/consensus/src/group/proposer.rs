@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::error::ProposeError;
 use crate::journal::{EntrySource, GroupJournal};
-use crate::limits::ROOM_POLL_TIME;
+use crate::limits::CAPACITY_POLL_TIME;
 use crate::monotonic_clock;
 use crate::proposal_batcher::{BatchDecision, ProposalBatcher};
 use crate::raft_log::SharedLog;
@@ -57,9 +57,9 @@ impl Proposer {
             }
             let now = monotonic_clock::now();
             // A former leader appends nothing, and sends its callers away at once.
-            let must_wait = !this.log.has_room(EntrySource::Proposer) && this.is_leader();
+            let must_wait = !this.log.has_capacity(EntrySource::Proposer) && this.is_leader();
             let decision = if must_wait {
-                BatchDecision::WaitUntil(now + ROOM_POLL_TIME)
+                BatchDecision::WaitUntil(now + CAPACITY_POLL_TIME)
             } else {
                 rounds.next(now)
             };

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::last_contact::LastContact;
 use crate::journal::{EntrySource, GroupJournal, SnapshotReceiver};
-use crate::limits::{ROOM_POLL_TIME, ROOM_WAIT_MAX};
+use crate::limits::{CAPACITY_POLL_TIME, CAPACITY_WAIT_MAX};
 use crate::log_pool::LogPool;
 use crate::monotonic_clock;
 use crate::poll::report::Report;
@@ -87,7 +87,7 @@ impl GroupRpcHandler {
             Request::Append(append, shared) => {
                 let last_contact = monotonic_clock::now();
                 if !append.entries.is_empty() {
-                    self.wait_for_room(append.leader_commit).await?;
+                    self.wait_for_capacity(append.leader_commit).await?;
                 }
                 let appended = self.append(append).await?;
                 if !matches!(appended, AppendReply::HigherVote(_)) {
@@ -151,11 +151,15 @@ impl GroupRpcHandler {
     }
 
     /// After a refusal the leader sends its entries again.
-    async fn wait_for_room(&self, leader_commit: Option<LogId>) -> Result<(), RefusedRequest> {
-        let room = timeout(ROOM_WAIT_MAX, self.log.wait_for_room(EntrySource::Leader)).await;
+    async fn wait_for_capacity(&self, leader_commit: Option<LogId>) -> Result<(), RefusedRequest> {
+        let capacity = timeout(
+            CAPACITY_WAIT_MAX,
+            self.log.wait_for_capacity(EntrySource::Leader),
+        )
+        .await;
         let are_committed = leader_commit > self.log.last();
         let refuses = |journal: &GroupJournal| journal.refuses_entries(are_committed);
-        if room.is_err() || self.log.journal().is_some_and(refuses) {
+        if capacity.is_err() || self.log.journal().is_some_and(refuses) {
             return Err(RefusedRequest::Failed);
         }
         Ok(())
@@ -217,7 +221,7 @@ impl GroupRpcHandler {
         // This transfer may wait for a checkpoint, which would wait for an earlier one that has broken off.
         self.receiver.abort();
         // The leader repeats a transfer soon after this refusal, and reports no failure.
-        let turn = timeout(ROOM_WAIT_MAX, self.wait_for_turn()).await;
+        let turn = timeout(CAPACITY_WAIT_MAX, self.wait_for_turn()).await;
         turn.map_err(|_elapsed| RefusedRequest::NoTransfer)?;
         let import = self
             .raft
@@ -244,7 +248,7 @@ impl GroupRpcHandler {
                 .is_some_and(GroupJournal::delays_snapshots)
         };
         while self.log.last().is_some() && (is_delayed() || !take()) {
-            sleep(ROOM_POLL_TIME).await;
+            sleep(CAPACITY_POLL_TIME).await;
         }
     }
 

@@ -125,8 +125,8 @@ impl Checkpoints {
                 }
                 let budget = &self.writer.budget;
                 let pause = budget.retry_pause(monotonic_clock::now() - began);
-                let room = self.writer.wait_until(|| !budget.keeps_failing());
-                let _room_or_end_of_pause = timeout(pause, room).await;
+                let recovery = self.writer.wait_until(|| !budget.keeps_failing());
+                let _recovery_or_end_of_pause = timeout(pause, recovery).await;
             }
             was_saved = saved.is_ok();
         }
@@ -213,7 +213,7 @@ async fn write(
                 checkpoint.block(&block)?;
                 budget.copied(block.len());
                 if budget.must_wait(log.written_bytes()) {
-                    // Only a measurement releases room.
+                    // Only a measurement releases disk space.
                     log.signals.work();
                 }
             }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::limits::ANNOUNCEMENT_TIME;
 
-/// A node with a full disk keeps the remaining room for its next checkpoint. So it helps to commit only in groups that need it.
+/// A node with a full disk keeps the remaining space for its next checkpoint. So it helps to commit only in groups that need it.
 /// A group whose records were deleted meanwhile catches up, also by a snapshot.
 #[derive(Debug, Default)]
 pub struct DiskState {
@@ -41,13 +41,13 @@ struct GroupNeeds {
 }
 
 impl DiskState {
-    /// A flag that is set while the disk has no room for more records.
+    /// A flag that is set while the disk has no space for more records.
     #[must_use]
     pub fn is_full(&self) -> &Arc<AtomicBool> {
         &self.is_full
     }
 
-    /// Whether it has no room for deletes either.
+    /// Whether it has no space for deletes either.
     #[must_use]
     pub fn is_log_full(&self) -> bool {
         self.is_log_full.load(Relaxed)
@@ -56,16 +56,16 @@ impl DiskState {
     /// Sets an upper bound on the length of the next checkpoint.
     pub fn expect_checkpoint(&self, bytes: u64) {
         #[cfg(feature = "simulation")]
-        if budget_mutant::is(BudgetMutant::NoRoomForCheckpoint) {
+        if budget_mutant::is(BudgetMutant::NoSpaceForCheckpoint) {
             return;
         }
         self.checkpoint_bytes.store(bytes, Relaxed);
     }
 
-    /// Sets the room that the log leaves for one group's snapshot, beside that of the checkpoint.
+    /// Sets the space that the log leaves for one group's snapshot, beside that of the checkpoint.
     pub fn expect_snapshot(&self, bytes: u64) {
         #[cfg(feature = "simulation")]
-        if budget_mutant::is(BudgetMutant::NoRoomForCheckpoint) {
+        if budget_mutant::is(BudgetMutant::NoSpaceForCheckpoint) {
             return;
         }
         self.snapshot_bytes.store(bytes, Relaxed);
@@ -77,7 +77,7 @@ impl DiskState {
         self.measurement().space
     }
 
-    /// Asks for a checkpoint, which frees the room of the present log.
+    /// Asks for a checkpoint, which frees the space of the present log.
     pub fn request_checkpoint(&self) {
         self.measurement().has_new_request = true;
     }
@@ -116,7 +116,7 @@ impl DiskState {
         };
     }
 
-    /// Makes all groups refuse their waiting proposals as busy. They were admitted when disks had more room.
+    /// Makes all groups refuse their waiting proposals as busy. They were admitted when disks had more free space.
     pub fn cancel_proposals(&self) {
         self.cancellations.fetch_add(1, Relaxed);
     }
@@ -151,8 +151,8 @@ impl DiskState {
         self.groups().dispensable.contains(&group)
     }
 
-    /// Whether the group's catch-up would make room.
-    pub(super) fn gains_room_from(&self, group: u32) -> bool {
+    /// Whether the group's catch-up would free disk space.
+    pub(super) fn gains_space_from(&self, group: u32) -> bool {
         !self.is_log_full() && self.groups().shrunk == Some(group)
     }
 

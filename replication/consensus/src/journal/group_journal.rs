@@ -79,15 +79,15 @@ impl GroupJournal {
         let budget = &self.writer.budget;
         let is_dispensable = state.is_dispensable(self.group);
         let is_harmful = if are_committed {
-            // A backlog may have puts that only the others had room for. If they go on, this member will need a snapshot.
-            let room_bytes = budget.space().snapshot_room_bytes();
+            // A backlog may have puts that only the others had space for. If they go on, this member will need a snapshot.
+            let space_bytes = budget.space().snapshot_space_bytes();
             let snapshot_bytes = state.snapshot_bytes.load(Ordering::Relaxed);
-            room_bytes == 0 || is_dispensable && room_bytes <= snapshot_bytes
+            space_bytes == 0 || is_dispensable && space_bytes <= snapshot_bytes
         } else {
             // New entries may take the whole margin, because deletes follow them.
             is_dispensable || budget.has_spent_margin()
         };
-        is_harmful && !state.gains_room_from(self.group)
+        is_harmful && !state.gains_space_from(self.group)
     }
 
     /// Whether a new snapshot must wait for a checkpoint. On a full disk, the checkpoint may need that snapshot first.
@@ -152,7 +152,7 @@ impl GroupJournal {
                 ));
             }
             let mark = self.append(&Record::Chunk(chunk));
-            self.writer.wait_for_room(mark).await?;
+            self.writer.wait_for_capacity(mark).await?;
         }
         let whole = Record::State(Box::new(state.clone()));
         self.writer.wait_durable(self.append(&whole)).await
@@ -194,7 +194,7 @@ impl SnapshotReceiver {
 
     /// Takes the next chunk; see [`SnapshotImport::take`](crate::SnapshotImport::take).
     pub(crate) async fn take(&mut self, chunk: Bytes) -> Result<(), String> {
-        self.import.check_room(chunk.len())?;
+        self.import.check_capacity(chunk.len())?;
         // The record is appended before the first await, because another snapshot may begin meanwhile.
         let record = Record::Chunk(chunk.clone());
         let bytes = chunk.len();
@@ -202,10 +202,10 @@ impl SnapshotReceiver {
         let appended = journal.map(|journal| (journal, journal.append(&record)));
         self.import.take(chunk).await?;
         if let Some((journal, mark)) = appended {
-            // Chunks cannot wait for a checkpoint, which waits for them. So they must not use up the room of entries.
+            // Chunks cannot wait for a checkpoint, which waits for them. So they must not use up the space of entries.
             journal.writer.budget.exempt(bytes);
-            let room = journal.writer.wait_for_room(mark).await;
-            room.map_err(|error| error.to_string())?;
+            let capacity = journal.writer.wait_for_capacity(mark).await;
+            capacity.map_err(|error| error.to_string())?;
         }
         Ok(())
     }

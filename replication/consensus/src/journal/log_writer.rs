@@ -32,7 +32,7 @@ const CHUNKS_AHEAD: u64 = 16;
 const WAITING_PART: u64 = 32;
 
 const NOTICES: DiskNotices = DiskNotices {
-    full: "there is no room on the disk for another segment of the log beside a checkpoint",
+    full: "there is no space on the disk for another segment of the log beside a checkpoint",
     failed: "this server no longer votes and acknowledges no writes",
 };
 
@@ -186,7 +186,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// As [`Self::wait_durable`].
-    pub(crate) async fn wait_for_room(&self, mark: LogMark) -> io::Result<()> {
+    pub(crate) async fn wait_for_capacity(&self, mark: LogMark) -> io::Result<()> {
         let written = mark.written.saturating_sub(CHUNKS_AHEAD);
         self.wait_durable(LogMark { written, synced: 0 }).await
     }
@@ -223,7 +223,7 @@ impl LogWriter {
         }
     }
 
-    /// Whether more entries must wait for the disk or for a checkpoint. Those of other leaders get more room than a member's own
+    /// Whether more entries must wait for the disk or for a checkpoint. Those of other leaders have a higher limit than a member's own
     /// proposals: a follower that falls behind would need a snapshot.
     pub(crate) fn is_behind(&self, source: EntrySource) -> bool {
         let grace_bytes = match source {
@@ -234,10 +234,10 @@ impl LogWriter {
         let waiting_bytes = self.log.waiting_bytes() as u64;
         let log_bytes = self.written_bytes() + waiting_bytes;
         let is_writing = !self.log.is_full() && self.log.fault().is_none();
-        // There is no grace for the room that the checkpoint needs.
+        // There is no grace for the disk space that the checkpoint needs.
         let waits_for_checkpoint = self.budget.must_wait(log_bytes)
             && (self.budget.must_wait(log_bytes.saturating_sub(grace_bytes))
-                || self.budget.lacks_room());
+                || self.budget.lacks_space());
         is_writing && (waits_for_checkpoint || waiting_bytes > self.waiting_bytes_max + grace_bytes)
     }
 

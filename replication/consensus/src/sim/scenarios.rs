@@ -606,7 +606,7 @@ fn too_long_a_proposal_and_too_many_are_refused() {
         for answer in waiting {
             busy += usize::from(answer.await == Err(ProposeError::Busy));
         }
-        assert_eq!(busy, 20 - 7, "of 16 MiB seven of 2 MiB and some have room");
+        assert_eq!(busy, 20 - 7, "of 16 MiB seven of 2 MiB and some fit");
         Ok(())
     });
 }

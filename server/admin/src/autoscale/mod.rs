@@ -301,8 +301,8 @@ fn obstacle(status: &ClusterStatus) -> Option<String> {
     if health.copies > 0 {
         return Some("partitions are being copied".to_owned());
     }
-    let has_room = up(status).count() >= status.replicas as usize;
-    (has_room && health.missing > 0).then(|| "replicas are missing".to_owned())
+    let has_enough_servers = up(status).count() >= status.replicas as usize;
+    (has_enough_servers && health.missing > 0).then(|| "replicas are missing".to_owned())
 }
 
 /// Takes a sample from the status; it includes the machines' resources only if a new server `brings_a_machine`.

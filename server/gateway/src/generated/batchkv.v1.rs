@@ -165,7 +165,7 @@ pub struct RawUpdateResponse {
     /// The value that `returns` asks for, if there is one.
     #[prost(bytes = "bytes", optional, tag = "7")]
     pub value: ::core::option::Option<::prost::bytes::Bytes>,
-    /// The update was executed, but the batch's response has no room for its value. Values of up to 20 bytes always have room.
+    /// The update was executed, but its value does not fit into the batch's response. Values of up to 20 bytes always fit.
     #[prost(bool, tag = "8")]
     pub value_omitted: bool,
 }
@@ -278,10 +278,10 @@ pub struct OperationResult {
     #[prost(bool, tag = "2")]
     pub not_found: bool,
     /// The status code of an operation that has failed; 0 for the others. The values in a response have 3 MiB together;
-    /// gets without room have the code RESOURCE_EXHAUSTED (8) and belong into the next batch.
+    /// gets that do not fit have the code RESOURCE_EXHAUSTED (8) and belong into the next batch.
     #[prost(int32, tag = "3")]
     pub code: i32,
-    /// The answer to an update without a `code`. Each update of the batch takes 62 bytes from the room for values.
+    /// The answer to an update without a `code`. Each update of the batch takes 62 bytes from the space for values.
     #[prost(message, optional, tag = "4")]
     pub update: ::core::option::Option<RawUpdateResponse>,
 }

@@ -15,7 +15,7 @@ use crate::store::{Store, UNANSWERED_MAX};
 
 /// Most bytes of values in a response. Clients accept messages of 4 MiB, and results without a value need some of them.
 const VALUE_BYTES_MAX: usize = 3 << 20;
-/// Most bytes of an update's result with a counter's value. They are reserved before any value gets room.
+/// Most bytes of an update's result with a counter's value. They are reserved before any value gets space.
 const UPDATE_RESULT_BYTES: usize = 62;
 
 /// Executes the operations in their order.
@@ -63,7 +63,7 @@ pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<Batc
             };
             match outcome {
                 Some(outcome) => results.add(&answers, outcome),
-                None => results.fail(&no_room()),
+                None => results.fail(&response_full()),
             }
         }
         executed = end;
@@ -74,8 +74,8 @@ pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<Batc
     Ok(results.into_response(store))
 }
 
-fn no_room() -> Fault {
-    let text = "the response has no room for more values: read these keys in another batch";
+fn response_full() -> Fault {
+    let text = "the response has no space for more values: read these keys in another batch";
     Fault::new(FaultKind::Full, text)
 }
 
@@ -109,7 +109,7 @@ impl Results {
         if let Outcome::Value(value) = outcome {
             self.value_bytes += value.len();
             return match self.are_full() {
-                true => self.fail(&no_room()),
+                true => self.fail(&response_full()),
                 false => self.response.add_value(value),
             };
         }
@@ -127,7 +127,7 @@ impl Results {
         });
     }
 
-    /// The update was executed, so it does not fail if its value has no room.
+    /// The update was executed, so it does not fail if its value does not fit.
     fn add_update(&mut self, mut answer: UpdateAnswer<'_>) {
         let long = answer.value.filter(|value| value.len() > NUMBER_BYTES_MAX);
         self.value_bytes += long.map_or(0, <[u8]>::len);

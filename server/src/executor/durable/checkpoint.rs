@@ -33,7 +33,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 const MEASURE_PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Time between two looks whether the log is synced.
 const SYNC_PAUSE: Duration = Duration::from_millis(5);
-/// How long a checkpoint waits for a log that has no room. The checkpoint itself takes room.
+/// How long a checkpoint waits for a log that has no disk space. The checkpoint itself takes disk space.
 const FULL_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Writes checkpoints of one store, one after the other.

@@ -71,14 +71,15 @@ impl<E: Exportable> Committer<E> {
         if is_due { log.sync_written() } else { Ok(()) }
     }
 
-    /// Advances the checkpoints, and reserves room for the next segment before the current one is full.
+    /// Advances the checkpoints, and reserves space for the next segment before the current one is full.
     pub(super) fn prepare(&mut self) {
         self.checkpointer.advance();
         // Until the engine can flush, further writes must fit into memory.
-        let has_room = self.checkpointer.is_saved() || !self.is_behind();
+        let has_space = self.checkpointer.is_saved() || !self.is_behind();
         let (log, now) = (&self.store.shared.log, Instant::now());
         self.schedule.set_exhausted(log.budget.is_exhausted());
         self.schedule.set_space(log.budget.space());
-        self.schedule.maintain(log, &self.store.disk, has_room, now);
+        self.schedule
+            .maintain(log, &self.store.disk, has_space, now);
     }
 }

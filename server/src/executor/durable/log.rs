@@ -176,7 +176,7 @@ where
         &self.signals.notify
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         let is_held = self.held.load(Ordering::Relaxed);
         self.waiting_bytes()
             < if is_held {

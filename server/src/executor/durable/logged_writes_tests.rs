@@ -64,14 +64,14 @@ impl AnswerSink for SlowReader {
         if let Some((engine, records)) = &mut self.watched {
             *records = engine.usage().records;
         }
-        let has_room = self.answers.len() < self.count_max;
-        self.answers.extend(has_room.then(|| shown(answer)));
-        has_room
+        let fits = self.answers.len() < self.count_max;
+        self.answers.extend(fits.then(|| shown(answer)));
+        fits
     }
 
     fn value(&mut self, position: Position, value_bytes: usize) -> Option<&mut [u8]> {
-        let has_room = self.answer(position, Answer::Value(&vec![0; value_bytes]));
-        has_room.then(|| &mut self.answers.last_mut().unwrap()[..])
+        let fits = self.answer(position, Answer::Value(&vec![0; value_bytes]));
+        fits.then(|| &mut self.answers.last_mut().unwrap()[..])
     }
 
     fn refer(&mut self, _record: u64) {}

@@ -3,7 +3,7 @@
 //! ```text
 //!  admit    as without a disk
 //!  apply    a window that only reads                          a window that writes
-//!             |                                                | it is answered, as far as there is room    (preview)
+//!             |                                                | it is answered, as far as the answers fit  (preview)
 //!             |                                                | the locks of its keys are taken; earlier, for deletes
 //!             |                                                | the answered writes become one log record  (log)
 //!           executed                                         they are applied, and the locks released
@@ -121,7 +121,7 @@ fn apply_parts<'a>(
 impl<E: Exportable, D: Directory> DurableExecutor<E, D> {
     /// Evicts for the puts of a window, if this server is a cache.
     #[inline]
-    fn make_room(&self, window: &[WindowOperation<'_>]) {
+    fn evict_for_puts(&self, window: &[WindowOperation<'_>]) {
         let shared = &self.shared;
         if shared.eviction.evictor.is_some() && shared.log.refusal().is_none() {
             let partitions = self.map.live().partitioning().partitions();
@@ -156,7 +156,7 @@ where
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.make_room(window);
+        self.evict_for_puts(window);
         self.shared.apply(window, answers, counters)
     }
 
@@ -167,7 +167,7 @@ where
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.make_room(window);
+        self.evict_for_puts(window);
         self.shared.apply_in_order(window, answers, counters)
     }
 
@@ -223,8 +223,8 @@ where
         self.shared.engine.usage()
     }
 
-    fn room_bytes(&self, max_bytes: u64) -> u64 {
-        memory_limit::room_bytes(&*self.shared.engine, max_bytes)
+    fn free_memory_bytes(&self, max_bytes: u64) -> u64 {
+        memory_limit::free_memory_bytes(&*self.shared.engine, max_bytes)
     }
 
     fn max_memory_bytes(&self) -> Option<u64> {
@@ -235,8 +235,8 @@ where
         match refusal {
             Refusal::OutOfMemory => {
                 let max_bytes = self.shared.max_memory_bytes?;
-                let room_bytes = self.room_bytes(max_bytes);
-                Some(memory_limit::shortage(room_bytes, max_bytes))
+                let free_memory_bytes = self.free_memory_bytes(max_bytes);
+                Some(memory_limit::shortage(free_memory_bytes, max_bytes))
             }
             Refusal::DiskFull => Some(self.shared.log.budget.space().shortage()),
             _ => None,
@@ -257,7 +257,7 @@ impl<E: Exportable, D: Directory> EffectLog for DurableShared<E, D> {
     fn append(&self, key: Key<'_>, effect: Effect<'_>, is_write: bool) -> Result<(), Refusal> {
         let mut buffer = Vec::new();
         let row = match (effect, self.log.refusal().filter(|_| !is_write)) {
-            // Without room on the disk a read still assigns a version. After a restart the record gets a later one.
+            // Without free space on the disk a read still assigns a version. After a restart the record gets a later one.
             (Effect::Keep, _) | (Effect::Write(_), Some(_)) => return Ok(()),
             (Effect::Remove, Some(reason)) => return Err(reason),
             // An engine's files may keep a value whose put the log has lost. A replay must not give that value this version.
@@ -399,12 +399,12 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
             return Ok(None);
         };
         let bytes = put_bytes();
-        let room_bytes = || match self.eviction.evictor.as_ref() {
-            // Other threads may take the room that this one has made, so a cache may use the headroom.
-            Some(_) => memory_limit::free_bytes(&*self.engine, max_bytes),
-            None => memory_limit::room_bytes(&*self.engine, max_bytes),
+        let free_memory_bytes = || match self.eviction.evictor.as_ref() {
+            // Other threads may take the memory that this one has freed, so a cache may use the headroom.
+            Some(_) => memory_limit::bytes_until_limit(&*self.engine, max_bytes),
+            None => memory_limit::free_memory_bytes(&*self.engine, max_bytes),
         };
-        let reserve = || self.reservations.reserve(bytes, room_bytes(), 1);
+        let reserve = || self.reservations.reserve(bytes, free_memory_bytes(), 1);
         (bytes > 0).then(reserve).transpose()
     }
 

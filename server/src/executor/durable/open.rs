@@ -32,7 +32,7 @@ use crate::executor::versions::Versions;
 const ENGINE_FILES: &str = "lsm";
 
 const NOTICES: DiskNotices = DiskNotices {
-    full: "the disk has no room for further writes beside a checkpoint; the server refuses them until there is room, and serves \
+    full: "the disk has no space for further writes beside a checkpoint; the server refuses them until there is space, and serves \
            reads",
     failed: "reads continue, writes are refused",
 };

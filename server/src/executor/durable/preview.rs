@@ -1,6 +1,6 @@
 //! Answers a window of plain operations before its writes are logged or applied.
 //!
-//! Only the answers show how much of a window has room in the connection's output, and only that part may enter the log.
+//! Only the answers show how much of a window fits into the connection's output, and only that part may enter the log.
 //! But a write must be in the log before others can read it. So the engine executes the gets alone. This file answers the writes,
 //! and the gets that follow a write of their key. For a window with deletes the caller holds the locks of the written keys.
 //!

@@ -1,6 +1,6 @@
 //! Restores the store's content from the checkpoint and the log at a start.
 //!
-//! A checkpoint has records that were written during its copy. The log brings back those that were deleted to make room for them.
+//! A checkpoint has records that were written during its copy. The log brings back those that were deleted to free memory for them.
 //! Where both might not fit, a preview first removes every key that the log writes. During the replay the store then has only
 //! records that it also had at that point of the log.
 

@@ -15,14 +15,14 @@ use crate::config::{Config, EngineKind};
 #[test]
 fn an_evicted_record_does_not_return_beside_its_successor() {
     const VALUE: [u8; 10_000] = [7; 10_000];
-    let room_for_two = Some(25_000);
+    let limit_for_two = Some(25_000);
     let config = Config {
         server_index: 0,
         map: PartitionMap::fixed(1, 1).unwrap(),
         addresses: Vec::new(),
         engine: EngineKind::Dashmap,
         threads: 1,
-        max_memory_bytes: room_for_two,
+        max_memory_bytes: limit_for_two,
         buffer_bytes_max: 0,
         max_connections: 0,
         idle_timeout: Duration::ZERO,
@@ -62,7 +62,7 @@ fn an_evicted_record_does_not_return_beside_its_successor() {
             config,
             &durability,
             Arc::clone(&disk),
-            Dashmap::new(1, room_for_two),
+            Dashmap::new(1, limit_for_two),
         );
         restored.map(|restored| restored.shared.engine.usage().records)
     };

@@ -306,7 +306,7 @@ fn without_syncs_answers_leave_after_the_write() {
 }
 
 #[test]
-fn a_full_disk_is_known_before_anything_waits_for_it_and_forgotten_when_there_is_room() {
+fn a_full_disk_is_known_before_anything_waits_for_it_and_forgotten_when_there_is_space() {
     for policy in [SyncPolicy::Always, SyncPolicy::None] {
         let (disk, shared) = start(policy);
         let directory = Arc::new(disk.clone());
@@ -328,7 +328,7 @@ fn a_full_disk_is_known_before_anything_waits_for_it_and_forgotten_when_there_is
             shared.log.last()
         };
         let longer = "x".repeat(OPTIONS.segment_bytes as usize);
-        // A write that was admitted before still fits into the remaining room.
+        // A write that was admitted before still fits into the remaining space.
         let mark = append(put("b", "2"));
         shared.log.make_durable().unwrap();
         assert_eq!(shared.log.pass(mark), ReleaseDecision::Now);
@@ -345,7 +345,7 @@ fn a_full_disk_is_known_before_anything_waits_for_it_and_forgotten_when_there_is
 }
 
 #[test]
-fn a_disk_without_room_for_waiting_records_is_full_until_they_are_written() {
+fn a_disk_without_space_for_waiting_records_is_full_until_they_are_written() {
     let (disk, shared) = start(SyncPolicy::Always);
     let directory = Arc::new(disk.clone());
     disk.is(RESERVES_NOTHING);

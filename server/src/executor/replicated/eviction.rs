@@ -1,6 +1,6 @@
-//! Eviction in a cluster: each leader proposes removals from its partitions, for the voter with the least room.
+//! Eviction in a cluster: each leader proposes removals from its partitions, for the voter with the least free memory.
 //!
-//! It keeps a reserve free, so that puts seldom wait. A put that finds no room is refused as busy, and its client resends it.
+//! It keeps a reserve free, so that puts seldom wait. A put that does not fit is refused as busy, and its client resends it.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -22,7 +22,7 @@ const RESERVE_PART: u64 = 32;
 pub(super) struct LeaderEviction {
     pub(super) evictor: Option<Evictor>,
     pub(super) wake: Arc<Notify>,
-    /// The largest put that has found no room since the last round.
+    /// The largest put that did not fit since the last round.
     waiting_bytes: AtomicU64,
     /// Whether the last search for a waiting put has found no victim.
     is_exhausted: AtomicBool,
@@ -45,24 +45,27 @@ impl<E: Exportable> ReplicatedShared<E> {
         }
     }
 
-    /// As [`Room::admit`](batchkv_cluster::node::Room::admit), and starts an eviction if it is due.
+    /// As [`MemberMemory::admit`](batchkv_cluster::node::MemberMemory::admit), and starts an eviction if it is due.
     pub(super) fn admit<'a, I: Iterator<Item = Operation<'a>>>(
         &self,
         partition: u32,
         operations: impl Fn() -> I,
     ) -> Result<Option<Reservation>, Refusal> {
-        let (admitted, eviction) = (self.room.admit(partition, operations()), &self.eviction);
+        let (admitted, eviction) = (
+            self.member_memory.admit(partition, operations()),
+            &self.eviction,
+        );
         let Some(evictor) = &eviction.evictor else {
             return admitted;
         };
-        if self.lacks_room(partition, 0) {
+        if self.lacks_memory(partition, 0) {
             eviction.wake.notify_one();
         }
         let Err(Refusal::OutOfMemory) = admitted else {
             return admitted.inspect(|_| self.count_uses(operations()));
         };
         let bytes = memory_limit::put_bytes(operations());
-        if evictor.wanted_room(bytes).is_none() {
+        if evictor.wanted_free_bytes(bytes).is_none() {
             return admitted;
         }
         eviction.waiting_bytes.fetch_max(bytes, Relaxed);
@@ -73,24 +76,24 @@ impl<E: Exportable> ReplicatedShared<E> {
         }
     }
 
-    fn lacks_room(&self, partition: u32, put_bytes: u64) -> bool {
+    fn lacks_memory(&self, partition: u32, put_bytes: u64) -> bool {
         let Some(evictor) = &self.eviction.evictor else {
             return false;
         };
-        let (Some(wanted), Some(room)) = (
-            evictor.wanted_room(put_bytes),
-            self.room.room_bytes(partition),
+        let (Some(wanted), Some(free_bytes)) = (
+            evictor.wanted_free_bytes(put_bytes),
+            self.member_memory.free_memory_bytes(partition),
         ) else {
             return false;
         };
         let reserve = self.engine.live_bytes() / RESERVE_PART;
-        room < wanted + reserve
-            && room < put_bytes.saturating_add(evictor.reserve_bytes_max(&*self.engine))
+        free_bytes < wanted + reserve
+            && free_bytes < put_bytes.saturating_add(evictor.reserve_bytes_max(&*self.engine))
     }
 
     /// Evicts when it is due, as long as the executor lives.
     pub(super) async fn evict_all(shared: Weak<Self>, wake: Arc<Notify>, partitions: u32) {
-        let mut last_rooms = BTreeMap::new();
+        let mut last_states = BTreeMap::new();
         loop {
             let _elapsed = timeout(Sweep::INTERVAL, wake.notified()).await;
             let Some(shared) = shared.upgrade() else {
@@ -99,7 +102,7 @@ impl<E: Exportable> ReplicatedShared<E> {
             shared.limit_by_disk();
             let waiting_bytes = shared.eviction.waiting_bytes.swap(0, Relaxed);
             if let Err(error) = shared
-                .evict(partitions, waiting_bytes, &mut last_rooms)
+                .evict(partitions, waiting_bytes, &mut last_states)
                 .await
             {
                 error.log("eviction");
@@ -107,13 +110,13 @@ impl<E: Exportable> ReplicatedShared<E> {
         }
     }
 
-    /// A cache that has records to evict announces no more room than its disk has.
+    /// A cache that has records to evict announces no more free memory than its disk has space.
     fn limit_by_disk(&self) {
         let evictor = self.eviction.evictor.as_ref();
         let is_reachable =
             |bytes: &u64| evictor.is_some_and(|it| it.can_shrink_to(&*self.engine, *bytes));
         let live_bytes_max = self.disks.cache_bytes_max().filter(is_reachable);
-        self.room.limit_by_disk(live_bytes_max);
+        self.member_memory.limit_by_disk(live_bytes_max);
     }
 
     /// The partitions that this server leads, and that should give up records now.
@@ -123,13 +126,13 @@ impl<E: Exportable> ReplicatedShared<E> {
         let mut local: Vec<_> = (0..partitions).filter(is_local).collect();
         let mean = local.iter().copied().map(records).sum::<u64>() / local.len().max(1) as u64;
         let is_due = |partition| {
-            if records(partition) >= mean - mean / 16 && !self.room.is_catching_up() {
-                return self.lacks_room(partition, waiting_bytes);
+            if records(partition) >= mean - mean / 16 && !self.member_memory.is_catching_up() {
+                return self.lacks_memory(partition, waiting_bytes);
             }
             // Small partitions give only what a waiting put needs. A quick leader would otherwise empty its own for the others.
-            self.room
-                .room_bytes(partition)
-                .is_some_and(|room| room < waiting_bytes)
+            self.member_memory
+                .free_memory_bytes(partition)
+                .is_some_and(|free_bytes| free_bytes < waiting_bytes)
         };
         local.retain(|partition| is_due(*partition) && self.led_replica(*partition).is_some());
         local
@@ -137,28 +140,28 @@ impl<E: Exportable> ReplicatedShared<E> {
 
     /// Evicts until nothing is due, or no victim is found.
     ///
-    /// While this server catches up, only announcements show the room that it makes, and a silent voter sends none.
-    /// So `last_rooms` has each partition's room and oldest announcement at its last round. The next round waits until one changes.
+    /// While this server catches up, only announcements show the memory that it frees, and a silent voter sends none.
+    /// So `last_states` has each partition's free memory and oldest announcement at its last round. The next round waits until one changes.
     async fn evict(
         self: &Arc<Self>,
         partitions: u32,
         waiting_bytes: u64,
-        last_rooms: &mut BTreeMap<u32, (Option<u64>, u64)>,
+        last_states: &mut BTreeMap<u32, (Option<u64>, u64)>,
     ) -> Result<(), UpkeepError> {
         while let Some(evictor) = &self.eviction.evictor
             && let Ok(now) = self.clock.now()
         {
             let mut due = self.due_partitions(partitions, waiting_bytes);
-            if self.room.is_catching_up() {
+            if self.member_memory.is_catching_up() {
                 due.retain(|&partition| {
-                    let room = (
-                        self.room.room_bytes(partition),
-                        self.room.oldest_announcement(partition),
+                    let state = (
+                        self.member_memory.free_memory_bytes(partition),
+                        self.member_memory.oldest_announcement(partition),
                     );
-                    last_rooms.insert(partition, room) != Some(room)
+                    last_states.insert(partition, state) != Some(state)
                 });
             } else {
-                last_rooms.clear();
+                last_states.clear();
             }
             let Some(replica) = due.first().and_then(|first| self.led_replica(*first)) else {
                 break;

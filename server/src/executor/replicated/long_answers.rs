@@ -67,7 +67,7 @@ impl<E: Exportable> ReplicatedPartition<E> {
         let Self { number, shared, .. } = &*self;
         loop {
             let requests = self.release_requests.load(Acquire);
-            let max_bytes = shared.room.own().map(|own| own.max_bytes);
+            let max_bytes = shared.member_memory.own().map(|own| own.max_bytes);
             if let Err(error) = shared.groups.release_outcomes(*number, max_bytes).await {
                 // The next long answer starts another task, here or at the next leader.
                 tracing::debug!("the release of outcomes in partition {number} has ended: {error}");

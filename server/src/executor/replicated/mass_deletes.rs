@@ -13,10 +13,10 @@ use super::ReplicatedShared;
 /// A mass delete lasts while each interval ends with this many fewer records.
 const INTERVAL: Duration = Duration::from_millis(200);
 const DELETED_RECORDS_MIN: u64 = 10_000;
-/// A member needs freed memory at once if its room is below one part in this many of its live bytes, or below the minimum.
-/// Both lie well above the room at which a cache evicts.
-const ROOM_PART: u64 = 12;
-const ROOM_BYTES_MIN: u64 = 16 << 20;
+/// A member must free memory at once if the free amount is below one part in this many of its live bytes, or below the minimum.
+/// Both lie well above the free amount at which a cache evicts.
+const FREE_PART: u64 = 12;
+const FREE_BYTES_MIN: u64 = 16 << 20;
 
 impl<E: Exportable> ReplicatedShared<E> {
     /// Runs as long as the executor lives.
@@ -46,9 +46,9 @@ impl<E: Exportable> ReplicatedShared<E> {
     }
 
     fn can_wait_for_memory(&self) -> bool {
-        let wanted_bytes = (self.engine.live_bytes() / ROOM_PART).max(ROOM_BYTES_MIN);
-        self.room
+        let wanted_bytes = (self.engine.live_bytes() / FREE_PART).max(FREE_BYTES_MIN);
+        self.member_memory
             .own()
-            .is_none_or(|own| own.room_bytes >= wanted_bytes)
+            .is_none_or(|own| own.free_memory_bytes >= wanted_bytes)
     }
 }

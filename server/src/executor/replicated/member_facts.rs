@@ -1,6 +1,6 @@
 //! Answers the questions of the Redis port and of `status` about the cluster.
 
-use batchkv_cluster::announcement::MemoryRoom;
+use batchkv_cluster::announcement::FreeMemory;
 use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
 use batchkv_store::{Exportable, Keyspace, memory_limit};
 use tokio::sync::watch;
@@ -19,16 +19,16 @@ impl<E: Exportable> ReplicatedShared<E> {
         (self.generation() == replicas.generation).then_some(keyspace)
     }
 
-    /// Describes the memory of the member with the least room.
+    /// Describes the memory of the member with the least free memory.
     pub(super) fn least_memory(&self) -> Option<String> {
-        let servers = self.room.of_servers(self.id).into_iter();
-        let (id, memory) = servers.min_by_key(|(_, memory)| memory.room_bytes)?;
+        let servers = self.member_memory.of_servers(self.id).into_iter();
+        let (id, memory) = servers.min_by_key(|(_, memory)| memory.free_memory_bytes)?;
         Some(memory_shortage(id, memory))
     }
 }
 
-fn memory_shortage(id: u64, memory: MemoryRoom) -> String {
-    let shortage = memory_limit::shortage(memory.room_bytes, memory.max_bytes);
+fn memory_shortage(id: u64, memory: FreeMemory) -> String {
+    let shortage = memory_limit::shortage(memory.free_memory_bytes, memory.max_bytes);
     format!("server {id}: {shortage}")
 }
 
@@ -63,7 +63,7 @@ impl<E: Exportable> MemberApi for ReplicatedShared<E> {
     }
 
     fn full_servers(&self) -> Vec<u64> {
-        self.room.full_servers(self.id)
+        self.member_memory.full_servers(self.id)
     }
 
     fn full_disks(&self) -> Vec<u64> {
@@ -71,8 +71,9 @@ impl<E: Exportable> MemberApi for ReplicatedShared<E> {
     }
 
     fn shortages(&self) -> Vec<String> {
-        let servers = self.room.of_servers(self.id).into_iter();
-        let full = servers.filter(|(_, it)| memory_limit::is_full(it.room_bytes, it.max_bytes));
+        let servers = self.member_memory.of_servers(self.id).into_iter();
+        let full =
+            servers.filter(|(_, it)| memory_limit::is_full(it.free_memory_bytes, it.max_bytes));
         let memories = full.map(|(id, memory)| memory_shortage(id, memory));
         memories.chain(self.service.disk_shortages()).collect()
     }

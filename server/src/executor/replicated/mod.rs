@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use batchkv_cluster::ReplicaReader;
 use batchkv_cluster::node::{
-    ClusterClock, DiskRoom, LocalGroup, LocalGroups, Node, Room, ServiceFacts,
+    ClusterClock, LocalGroup, LocalGroups, MemberDisks, MemberMemory, Node, ServiceFacts,
 };
 use batchkv_cluster::state_machines::{PartitionSlots, PartitionView};
 use batchkv_consensus::{LeaderCheck, ReadPoller};
@@ -88,13 +88,13 @@ struct ReplicatedShared<E: Exportable> {
     server_index: u32,
     /// This server's id in the cluster.
     id: u64,
-    room: Arc<Room<E>>,
+    member_memory: Arc<MemberMemory<E>>,
     service: Arc<ServiceFacts>,
     clock: Arc<ClusterClock>,
     lister: KeyLister,
     eviction: LeaderEviction,
     poller: ReadPoller,
-    disks: Arc<DiskRoom>,
+    disks: Arc<MemberDisks>,
     /// The runtime for waiting tasks. A [`QueueTurn`] may end on a thread without a runtime.
     runtime: Handle,
 }
@@ -147,7 +147,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
             map,
             server_index,
             id: member.id(),
-            room: Arc::clone(member.room()),
+            member_memory: Arc::clone(member.member_memory()),
             service: Arc::clone(member.service()),
             clock: Arc::clone(member.clock()),
             poller: member.poller(),
@@ -293,12 +293,15 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         self.shared.engine.usage()
     }
 
-    fn room_bytes(&self, max_bytes: u64) -> u64 {
-        self.shared.room.own_room_bytes().unwrap_or(max_bytes)
+    fn free_memory_bytes(&self, max_bytes: u64) -> u64 {
+        self.shared
+            .member_memory
+            .own_free_memory_bytes()
+            .unwrap_or(max_bytes)
     }
 
     fn max_memory_bytes(&self) -> Option<u64> {
-        self.shared.room.own().map(|own| own.max_bytes)
+        self.shared.member_memory.own().map(|own| own.max_bytes)
     }
 
     fn shortage(&self, refusal: Refusal) -> Option<String> {
@@ -429,7 +432,7 @@ impl<E: Exportable> ReplicatedPartition<E> {
     }
 }
 
-/// Refuses gets whose records are no longer on this server, as many as `answers` has room for.
+/// Refuses gets whose records are no longer on this server, as many as `answers` can take.
 fn refuse_gets(
     window: &[WindowOperation<'_>],
     answers: &mut impl AnswerSink,

@@ -79,13 +79,17 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
     let memory = match shared.admit(number, operations) {
         Ok(memory) => memory,
         // Only an estimate says that another voter is full, and it is too low if this server lags.
-        Err(Refusal::OutOfMemory) if shared.room.fits_announced_memory(number, operations()) => {
+        Err(Refusal::OutOfMemory)
+            if shared
+                .member_memory
+                .fits_announced_memory(number, operations()) =>
+        {
             return group.refuse(Answer::Refused(Refusal::Busy));
         }
         Err(reason) => return group.refuse(Answer::Refused(reason)),
     };
     let options = group.group().options();
-    // A session is opened even if the disk is full: it takes little room, and its client learns the state from its
+    // A session is opened even if the disk is full: it takes little disk space, and its client learns the state from its
     // first write.
     let on_disk = shared.disks.admit(number, operations());
     if let Err(reason) = on_disk

@@ -63,7 +63,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
             Some(ReleaseDecision::Later) => {}
         }
         let is_stopping = context.is_stopping();
-        let goes_on = self.held.has_room() && commit_wait.has_room() && !is_stopping;
+        let goes_on = self.held.has_capacity() && commit_wait.has_capacity() && !is_stopping;
         match progress {
             Progress::More if goes_on => tokio::task::yield_now().await,
             Progress::Idle if goes_on => return self.receive(notified).await,

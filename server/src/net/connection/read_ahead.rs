@@ -1,4 +1,4 @@
-//! Reads ahead while the socket has no room for answers.
+//! Reads ahead while the socket is not writable.
 //!
 //! Many clients of Redis write a whole pipeline before they read. If the server stopped reading, both sides would wait. The
 //! server keeps the input and executes none of it, so the answers, which may be far longer, still take no memory.
@@ -152,7 +152,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     }
 }
 
-/// Reads at least one byte. `None` as soon as the socket has room for answers.
+/// Reads at least one byte. `None` as soon as the socket is writable.
 async fn read_unless_writable(
     stream: &mut SecureStream<TcpStream>,
     space: &mut [u8],

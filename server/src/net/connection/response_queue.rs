@@ -60,7 +60,7 @@ impl<B: OutputBuffer> DelayedResponses<B> {
 
     /// Whether the connection's bound allows another buffer of answers, and the server's bound another frame.
     /// The last buffer may exceed the server's bound, which can be smaller than one buffer.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         let fits = self.bytes + ANSWER_BUFFER_BYTES_MAX as u64 <= DELAYED_BYTES_MAX;
         fits && self.budget.may_add_pending(FRAME_BYTES as u64)
     }

@@ -10,7 +10,7 @@ use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use super::library::{self, string_argument, type_name};
 use super::limits::{Limits, MEMORY_BYTES_MAX};
 
-/// serde_json's limit. Each level takes room on the thread's stack.
+/// serde_json's limit. Each level takes space on the thread's stack.
 const DEPTH_MAX: usize = 127;
 /// The work of one value, in steps of a search.
 const VALUE_STEPS: usize = 32;

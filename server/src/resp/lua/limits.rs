@@ -14,7 +14,7 @@ pub(super) const NO_EFFECT: &str = "The script had no effect";
 pub(super) const MEMORY_BYTES_MAX: usize = 32 << 20;
 /// Near that limit, garbage is collected after this many new bytes.
 const COLLECTION_BYTES: usize = 8 << 20;
-/// Lua 5.1 does not collect garbage when an allocation fails. So the allocator leaves room for the garbage of one more
+/// Lua 5.1 does not collect garbage when an allocation fails. So the allocator leaves memory for the garbage of one more
 /// instruction: a concatenation takes its result's length twice.
 pub(super) const ALLOCATED_BYTES_MAX: usize = 3 * MEMORY_BYTES_MAX + COLLECTION_BYTES;
 /// The steps of library functions between two looks at the clock.

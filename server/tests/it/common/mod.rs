@@ -360,10 +360,10 @@ impl Placing<'_, '_> {
     }
 
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> bool {
-        let room = self
+        let target = self
             .writer
             .put(self.map.partition_of(key), 1, key, value.len());
-        room.map(|room| room.copy_from_slice(value)).is_some()
+        target.map(|target| target.copy_from_slice(value)).is_some()
     }
 }
 

@@ -44,7 +44,7 @@ fn append(log: &GroupCommit<Faulty, Woken>, number: u64) -> impl Fn() -> Release
 }
 
 #[test]
-fn records_that_waited_for_room_are_written_once() {
+fn records_that_waited_for_space_are_written_once() {
     for policy in [SyncPolicy::Always, SyncPolicy::None] {
         let disk = Faulty::new(1);
         let log = start(&disk, policy);
@@ -52,9 +52,9 @@ fn records_that_waited_for_room_are_written_once() {
         disk.plan(1, Trouble::Full);
         assert!(matches!(log.make_durable(), Err(JournalFault::Full)));
         assert_eq!((log.is_full(), first()), (true, ReleaseDecision::Later));
-        log.prepare(&disk, true).expect("there is room again");
+        log.prepare(&disk, true).expect("there is space again");
         let second = append(&log, 2);
-        log.make_durable().expect("there is room again");
+        log.make_durable().expect("there is space again");
         let decisions = (log.is_full(), first(), second());
         let now = ReleaseDecision::Now;
         assert_eq!(decisions, (false, now, now));

@@ -295,12 +295,12 @@ fn a_sync_that_failed_is_never_made_good_by_a_later_one() {
 }
 
 #[test]
-fn appends_to_a_full_disk_resume_when_there_is_room() {
+fn appends_to_a_full_disk_resume_when_there_is_space() {
     for spelling in 0..3 {
         let disk = Faulty::new(1);
         let mut store = Store::start(&disk, 0, 0).expect("it is empty");
         store.append();
-        store.sync().expect("there is room");
+        store.sync().expect("there is space");
         while store.tail.bytes().len() < OPTIONS.segment_bytes as usize {
             store.append();
         }
@@ -312,7 +312,7 @@ fn appends_to_a_full_disk_resume_when_there_is_room() {
         assert!(matches!(store.sync(), Err(JournalFault::Full)));
         assert_eq!((store.acknowledged, store.journal.segments()), (1, 1));
         store.append();
-        store.sync().expect("there is room again");
+        store.sync().expect("there is space again");
         assert_eq!(store.journal.segments(), 2);
         disk.restart();
         Store::start(&disk, store.acknowledged, store.appended).expect("nothing is damaged");
@@ -320,13 +320,13 @@ fn appends_to_a_full_disk_resume_when_there_is_room() {
 }
 
 #[test]
-fn a_store_on_a_full_disk_starts_and_goes_on_when_there_is_room() {
+fn a_store_on_a_full_disk_starts_and_goes_on_when_there_is_space() {
     let disk = Faulty::new(1);
     let mut store = Store::start(&disk, 0, 0).expect("it is empty");
     for segments in [1, 3] {
         while store.journal.segments() < segments {
             store.append();
-            store.sync().expect("there is room");
+            store.sync().expect("there is space");
         }
         disk.set_full(true);
         for _start in 0..3 {
@@ -338,7 +338,7 @@ fn a_store_on_a_full_disk_starts_and_goes_on_when_there_is_room() {
         assert!(matches!(store.sync(), Err(JournalFault::Full)));
         disk.set_full(false);
         store.append();
-        store.sync().expect("there is room again");
+        store.sync().expect("there is space again");
         disk.restart();
         store = Store::start(&disk, store.acknowledged, store.appended).expect("all is there");
     }
@@ -496,7 +496,7 @@ fn a_first_record_that_is_longer_than_a_segment_goes_as_others_do() {
         store.append();
     }
     for _ in 0..2 {
-        store.sync().expect("there is room");
+        store.sync().expect("there is space");
         store.save().expect("nothing fails");
         store.append();
     }

@@ -6,10 +6,10 @@ use batchkv_simulation::disk::{Faulty, Trouble};
 
 use super::Store;
 
-/// Appends a record, and writes it if there is room. During a change of segments no further segment can be started.
+/// Appends a record, and writes it if there is space. During a change of segments no further segment can be started.
 fn write_if_fits(store: &mut Store) -> Result<(), JournalFault> {
     store.append();
-    match store.tail.bytes().len() as u64 <= store.journal.room_bytes() {
+    match store.tail.bytes().len() as u64 <= store.journal.writable_bytes() {
         true => store.write(),
         false => Ok(()),
     }

@@ -16,7 +16,7 @@ pub(super) const FILE_BYTES: u64 = 16 << 20;
 const LEVELS: usize = 7;
 /// The most files that may overlap: each get looks at all of them.
 const OVERLAPPING_FILES_MAX: usize = 20;
-/// The most room that is kept for the output of one compaction.
+/// The most space that is kept for the output of one compaction.
 const OUTPUT_BYTES_MAX: u64 = 512 << 20;
 /// A level is only merged into the next one once it has more than this many files.
 const LEVEL_FILES_MIN: u64 = 4;
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_compaction_needs_room_for_its_own_input_only() {
+    fn a_compaction_needs_space_for_its_own_input_only() {
         for (level_mib, output_mib) in [
             ([0, 0, 0, 0], 0),
             ([20, 0, 0, 10], 30),

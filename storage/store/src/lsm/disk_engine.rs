@@ -12,7 +12,7 @@ use super::{KEY_BYTES_MAX, Lsm, NO_SNAPSHOT, compaction, flushed, system, tree_k
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{DiskEngine, Engine};
 
-/// The memory for unflushed data has room for this many tables: one is written to while others are flushed.
+/// The memory for unflushed data holds this many tables: one is written to while others are flushed.
 const TABLES: u64 = 4;
 
 impl DiskEngine for Lsm {

@@ -9,11 +9,11 @@ use lsm_tree::{AbstractTree, AnyTree};
 use super::compaction::FILE_BYTES;
 use super::{NO_SNAPSHOT, system};
 
-/// No more garbage counts, so a disk with more room sees no rewrite.
+/// No more garbage counts, so a disk with more space sees no rewrite.
 const GARBAGE_BYTES_MAX: u64 = 512 << 20;
 /// The live records may take this many times their share of the entries: tombstones count as entries, and lengths differ.
 const ESTIMATE_FACTOR: u64 = 3;
-/// The log grows during a rewrite. So the rewrite needs a margin of free room: its output divided by this number.
+/// The log grows during a rewrite. So the rewrite needs a margin of free space: its output divided by this number.
 const MARGIN_PART: u64 = 8;
 
 /// The bytes that were flushed since the last rewrite. All of them may have replaced records.

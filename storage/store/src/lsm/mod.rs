@@ -246,7 +246,7 @@ impl Lsm {
         self.unflushed_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// Applies one operation and passes its answer to `answers`; returns `false` if the answer has no room there.
+    /// Applies one operation and passes its answer to `answers`; returns `false` if the answer does not fit there.
     fn execute<A: AnswerSink>(
         &self,
         placed: &WindowOperation<'_>,
@@ -281,7 +281,7 @@ impl Lsm {
             };
             return answers.answer(placed.position, answer) && count(answer, counters);
         }
-        // Answers without a value need the same room, so this checks for room before anything is written.
+        // Answers without a value need the same space, so this checks that the answer fits before anything is written.
         let mark = answers.mark();
         if !answers.answer(placed.position, Answer::Stored) {
             return false;

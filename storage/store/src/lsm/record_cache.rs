@@ -11,7 +11,7 @@ use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{AnswerSink, Counters, Key};
 
 use crate::engine::{Delegate, Engine, PackedKeys, WindowOperation};
-use crate::memory_limit::has_room;
+use crate::memory_limit::has_free_memory;
 use crate::partitioned::Partitioned;
 use crate::use_scores::UseScores;
 
@@ -117,8 +117,8 @@ impl RecordCache {
         let scores = self
             .scores
             .get_or_init(|| UseScores::within(self.score_bytes() as usize));
-        // `has_room` lets the versions that reads have assigned exceed its limit. Here they count.
-        while !has_room(
+        // `has_free_memory` lets the versions that reads have assigned exceed its limit. Here they count.
+        while !has_free_memory(
             &self.records,
             self.bytes_max - self.score_bytes(),
             bytes + self.records.read_version_bytes(),

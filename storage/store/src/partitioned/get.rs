@@ -14,7 +14,7 @@ pub(super) enum NoValue {
 }
 
 impl Partitioned {
-    /// Answers a get with its value, and returns whether the answer has room.
+    /// Answers a get with its value, and returns whether the answer fits.
     pub(super) fn get<'s, A: AnswerSink>(
         &'s self,
         lookup: &mut Lookup<'s, '_>,
@@ -58,8 +58,8 @@ impl Partitioned {
             return lookup.is_current().then_some(Err(NoValue::Expired));
         }
         let mark = answers.mark();
-        let room = answers.value(position, locator.value_bytes());
-        let fits = room.map(|room| copy_out(words, room)).is_some();
+        let target = answers.value(position, locator.value_bytes());
+        let fits = target.map(|target| copy_out(words, target)).is_some();
         if !lookup.is_current() {
             answers.rewind(mark);
             return None;

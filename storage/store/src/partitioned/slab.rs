@@ -8,7 +8,7 @@
 //!
 //! - All partitions share the classes, and each class has one lock. An overwrite within its class needs no block below 4 KiB.
 //! - `live_bytes` counts tables and the blocks in use. `memory_bytes` adds the free blocks inside spans, and the limit applies to it.
-//!   Blocks in the caches of threads count for the engine's limit, but not for a server's room.
+//!   Blocks in the caches of threads count for the engine's limit, but not for a server's free memory.
 //! - Freed spans above a reserve of 2 to 32 MiB go back to the system, on Linux only. So do unused parts of tables.
 //!   `memory_bytes` counts neither this reserve, nor the free rest of partly used pages, nor the index of the spans.
 //! - No background thread frees memory: `compaction.rs` lets deletes and puts do that work.
@@ -290,8 +290,8 @@ impl Slab {
         let mut spans = self.classes[class].0.lock().map_err(|_| OutOfMemory)?;
         spans.take(usize::MAX, count, units);
         if units.is_empty() {
-            // Near the limit a span leaves half of the room to other classes.
-            let length = spans.next_span_units(self.room_bytes(limit) / UNIT_BYTES / 2);
+            // Near the limit a span leaves half of the remaining memory to other classes.
+            let length = spans.next_span_units(self.bytes_until_limit(limit) / UNIT_BYTES / 2);
             let first = self.take_units(length, limit, |space| space.take(&self.words, length))?;
             spans.add(first, length);
             spans.take(usize::MAX, count, units);
@@ -370,7 +370,7 @@ impl Slab {
         }
     }
 
-    fn room_bytes(&self, limit: Limit) -> usize {
+    fn bytes_until_limit(&self, limit: Limit) -> usize {
         let memory_bytes = self.bytes.memory.load(Relaxed);
         let bytes_max = self
             .memory_bytes_max
@@ -401,7 +401,7 @@ impl Slab {
         take: impl FnOnce(&mut AddressSpace) -> Option<usize>,
     ) -> Result<usize, OutOfMemory> {
         let mut space = self.space.lock().map_err(|_| OutOfMemory)?;
-        if units * UNIT_BYTES > self.room_bytes(limit) {
+        if units * UNIT_BYTES > self.bytes_until_limit(limit) {
             return Err(OutOfMemory);
         }
         let first = take(&mut space).ok_or(OutOfMemory)?;

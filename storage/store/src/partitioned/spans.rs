@@ -121,7 +121,7 @@ impl Spans {
         self.trim(first, span, 0)
     }
 
-    /// Returns the boundary below which the spans have room for exactly the blocks in use, and the units above it that the class
+    /// Returns the boundary below which the spans have space for exactly the blocks in use, and the units above it that the class
     /// no longer needs.
     pub(super) fn plan_compaction(&mut self) -> (usize, Range<usize>) {
         let mut free_blocks = self.blocks - self.used_blocks;

@@ -68,7 +68,7 @@ impl Table {
     /// An empty table. Its first buckets are in `slab`, regardless of the slab's limit.
     pub(super) fn new(slab: &Slab, records: RecordCount) -> Self {
         let first = slab.first_segment(SEGMENT_BUCKETS, size_of::<Self>());
-        let first = first.expect("a new slab has room for every partition");
+        let first = first.expect("a new slab has memory for every partition");
         let heads = (0..SEGMENT_BUCKETS).filter_map(|bucket| slab.line_after(first, bucket));
         heads.for_each(bucket::initialize);
         let segments = [const { AtomicU32::new(0) }; SEGMENTS];

@@ -19,7 +19,7 @@ const ANSWERS_AHEAD_BYTES: usize = 6 * LINE_BYTES;
 const UNKNOWN_TIME: u64 = u64::MAX;
 
 impl Partitioned {
-    /// Applies up to [`WINDOW_OPERATIONS`] operations. Returns the number of those whose answers had room.
+    /// Applies up to [`WINDOW_OPERATIONS`] operations. Returns the number of those whose answers fitted.
     #[inline(always)]
     pub(super) fn apply_window<A: AnswerSink>(
         &self,
@@ -41,7 +41,7 @@ impl Partitioned {
     }
 
     /// As [`apply_window`](Self::apply_window), but answers only the gets whose hints suffice. `execute` gets all other operations,
-    /// and returns whether the answer has room.
+    /// and returns whether the answer fits.
     #[inline(always)]
     pub(super) fn apply_window_by<A: AnswerSink>(
         &self,
@@ -115,7 +115,7 @@ impl Partitioned {
     }
 
     /// Answers a get with the value that its hint points to. Returns `false`, and answers nothing, if the hint does not suffice or
-    /// the answer has no room. `now` keeps the delegate's time for the window.
+    /// the answer does not fit. `now` keeps the delegate's time for the window.
     #[inline(always)]
     fn read_hinted<A: AnswerSink>(
         &self,
@@ -143,10 +143,10 @@ impl Partitioned {
             placed.position,
             locator.value_bytes(),
             #[inline(always)]
-            |room| {
-                prefetch(room, ANSWERS_AHEAD_BYTES);
-                prefetch(room, ANSWERS_AHEAD_BYTES + LINE_BYTES);
-                copy_out(words, room);
+            |target| {
+                prefetch(target, ANSWERS_AHEAD_BYTES);
+                prefetch(target, ANSWERS_AHEAD_BYTES + LINE_BYTES);
+                copy_out(words, target);
                 hint.is_current()
             },
         );
@@ -156,7 +156,7 @@ impl Partitioned {
         is_answered
     }
 
-    /// Applies any operation, and returns whether the answer has room.
+    /// Applies any operation, and returns whether the answer fits.
     #[inline(always)]
     fn execute<A: AnswerSink>(
         &self,

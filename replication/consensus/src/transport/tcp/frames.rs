@@ -90,8 +90,8 @@ impl Outbox {
         while out.len() + HEAD < FRAME_BYTES
             && let Some(lane) = self.next_lane()
         {
-            let room = FRAME_BYTES - out.len() - HEAD;
-            self.lanes[lane].write(to, lane, room, out);
+            let spare_bytes = FRAME_BYTES - out.len() - HEAD;
+            self.lanes[lane].write(to, lane, spare_bytes, out);
         }
     }
 
@@ -106,11 +106,11 @@ impl Outbox {
 }
 
 impl LaneQueue {
-    fn write(&mut self, to: u64, lane: usize, room: usize, out: &mut BytesMut) {
+    fn write(&mut self, to: u64, lane: usize, spare_bytes: usize, out: &mut BytesMut) {
         let Some(message) = self.messages.front() else {
             return;
         };
-        let end = message.len().min(self.sent + room);
+        let end = message.len().min(self.sent + spare_bytes);
         let piece = &message[self.sent..end];
         out.put_u32_le((HEAD + piece.len()) as u32);
         out.put_u64_le(to);
@@ -269,8 +269,8 @@ mod tests {
         fn a_cut_stream_yields_only_whole_messages(end in any::<prop::sample::Index>()) {
             let mut outbox = Outbox::default();
             let message = Bytes::from(vec![7; 150_000]);
-            outbox.push(Lane::Entries, message.clone()).expect("room");
-            outbox.push(Lane::Entries, message.clone()).expect("room");
+            outbox.push(Lane::Entries, message.clone()).expect("the message fits");
+            outbox.push(Lane::Entries, message.clone()).expect("the message fits");
             let stream = all(&mut outbox, 5);
             let got = read(&mut Inbox::new(5), &stream[..end.index(stream.len())], 999).expect("a prefix");
             prop_assert!(got.len() < 2);
@@ -283,12 +283,12 @@ mod tests {
         let mut outbox = Outbox::default();
         outbox
             .push(Lane::Entries, Bytes::from(vec![1; 1 << 20]))
-            .expect("room");
+            .expect("the message fits");
         let mut batch = BytesMut::new();
         outbox.fill(5, &mut batch);
         outbox
             .push(Lane::Urgent, Bytes::from_static(b"beat"))
-            .expect("room");
+            .expect("the message fits");
         let mut next = BytesMut::new();
         outbox.fill(5, &mut next);
         assert_eq!(next[4 + HEAD..4 + HEAD + 4], *b"beat");
@@ -299,10 +299,10 @@ mod tests {
         let mut outbox = Outbox::default();
         outbox
             .push(Lane::Entries, Bytes::from(vec![1; 1 << 20]))
-            .expect("room");
+            .expect("the message fits");
         outbox
             .push(Lane::Snapshot, Bytes::from(vec![2; 60_000]))
-            .expect("room");
+            .expect("the message fits");
         let mut lanes = Vec::new();
         for _ in 0..3 {
             let mut batch = BytesMut::new();
@@ -330,7 +330,9 @@ mod tests {
     fn a_half_sent_message_begins_again_on_a_new_connection() {
         let mut outbox = Outbox::default();
         let message = Bytes::from(vec![3; 200_000]);
-        outbox.push(Lane::Entries, message.clone()).expect("room");
+        outbox
+            .push(Lane::Entries, message.clone())
+            .expect("the message fits");
         outbox.fill(5, &mut BytesMut::new());
         outbox.restart();
         let stream = all(&mut outbox, 5);

@@ -21,7 +21,7 @@ const CACHE_BYTES_MAX: usize = 1 << 20;
 /// The same for each cache during a mass delete. Blocks in the order of their addresses find their spans in the CPU's cache.
 const MASS_DELETE_SHARE: usize = 16;
 const MASS_DELETE_BYTES_MAX: usize = 8 << 20;
-/// A refill takes this share of the cache's room, and leaves the rest to frees and to other classes.
+/// A refill takes this share of the cache's free capacity, and leaves the rest to frees and to other classes.
 const REFILL_SHARE: usize = 4;
 /// A class is returned if the thread has taken none of its blocks during so many refills. It would keep the refills of others small.
 const UNUSED_REFILLS: u32 = 64;
@@ -167,7 +167,7 @@ impl Slab {
             cache.uncompacted_bytes.fetch_add(bytes, Relaxed);
             cache.bytes.fetch_sub(bytes, Relaxed);
             self.give_blocks(class, units);
-            // A list keeps room for a full cache of its class, and at least the smallest capacity of a `Vec`.
+            // A list keeps capacity for a full cache of its class, and at least the smallest capacity of a `Vec`.
             units.shrink_to(2 * blocks.bytes_max.min(CACHE_BYTES_MAX) / class_bytes(class) + 4);
         }
     }

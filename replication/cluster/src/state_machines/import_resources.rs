@@ -19,7 +19,7 @@ use crate::mutex::Mutex;
 
 /// Ends the message of a failed snapshot. The size that it needs is known only after a checkpoint has removed its chunks.
 const NEXT_STEP: &str =
-    "the server will try again if room returns, or else log the size that it needs";
+    "the server will try again if enough capacity becomes free, or else log the size that it needs";
 
 /// The memory of a server's container. A limit may change while the server runs.
 pub trait ContainerMemory: std::fmt::Debug + Send + Sync {
@@ -32,7 +32,7 @@ pub trait ContainerMemory: std::fmt::Debug + Send + Sync {
 
 /// Shared by all replicas of a server.
 #[derive(Debug)]
-pub(crate) struct ImportRoom {
+pub(crate) struct ImportResources {
     pub(crate) memory: Arc<ImportMemory>,
     container: Option<Box<dyn ContainerMemory>>,
     /// `None` without a data directory.
@@ -51,7 +51,7 @@ pub(super) struct ImportAttempt {
     facts: PartitionFacts,
 }
 
-impl ImportRoom {
+impl ImportResources {
     pub(crate) fn new(
         memory: Arc<ImportMemory>,
         container: Option<Box<dyn ContainerMemory>>,
@@ -76,7 +76,7 @@ impl ImportRoom {
         self.admission.lock().update(partitions, is_behind);
     }
 
-    /// See [`SnapshotAdmission::shortage`]. `None` also while a checkpoint may still make room.
+    /// See [`SnapshotAdmission::shortage`]. `None` also while a checkpoint may still free disk space.
     pub(crate) fn shortage(&self, engine: &impl Exportable) -> Option<String> {
         let admission = self.admission.lock();
         if !admission.has_failures() || self.awaits_checkpoint() {
@@ -125,11 +125,15 @@ impl ImportRoom {
             disk.expect_checkpoint(self.memory.record_bytes(engine));
         }
         let capacities = self.capacities(engine);
-        let makes_room = self.admission.lock().facts(attempt.partition).makes_room;
-        if capacities.disk.free_bytes() < bytes && !makes_room {
+        let frees_disk_space = self
+            .admission
+            .lock()
+            .facts(attempt.partition)
+            .frees_disk_space;
+        if capacities.disk.free_bytes() < bytes && !frees_disk_space {
             self.fail(attempt, Resource::Disk);
             return Err(format!(
-                "the disk has no room for it beside the next checkpoint; {NEXT_STEP}"
+                "the disk has no space for it beside the next checkpoint; {NEXT_STEP}"
             ));
         }
         if capacities.container.free_bytes() < bytes {
@@ -169,7 +173,7 @@ impl ImportRoom {
     fn capacities(&self, engine: &impl Exportable) -> Capacities {
         let disk = self.disk.as_ref().map(|disk| {
             let space = disk.space();
-            // A quota may stop the log although the file system has room.
+            // A quota may stop the log although the file system has free space.
             let unusable_bytes = if disk.is_log_full() {
                 space.free_bytes
             } else {

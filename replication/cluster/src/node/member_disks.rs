@@ -1,9 +1,9 @@
-//! The room on the members' disks, and the writes that each partition takes.
+//! The free space on the members' disks, and the writes that each partition takes.
 //!
-//! 1. While a majority of a partition's voters lives and has room, a member with a full disk steps aside.
-//!    It hands its leadership over. It takes only committed entries, and only while it keeps the room for a snapshot.
-//! 2. Otherwise the partition needs full members, and refuses puts. It takes deletes while a majority has room for those.
-//! 3. A full member catches up with a partition that has shrunk, because that makes room.
+//! 1. While a majority of a partition's voters lives and has free disk space, a member with a full disk steps aside.
+//!    It hands its leadership over. It takes only committed entries, and only while it keeps the space for a snapshot.
+//! 2. Otherwise the partition needs full members, and refuses puts. It takes deletes while a majority has space for those.
+//! 3. A full member catches up with a partition that has shrunk, because that frees space.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::announcement::{DISK_IS_FULL, LOG_IS_FULL};
 use crate::incarnation;
 use crate::mutex::Mutex;
 
-/// The writes for which a disk, or a majority of disks, has room.
+/// The writes for which a disk, or a majority of disks, has space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Writes {
     None,
@@ -37,7 +37,7 @@ impl Writes {
         }
     }
 
-    /// Of a partition with `voters`, of which the `live` ones have this room. `None` without a live majority.
+    /// Of a partition with `voters`, of which the `live` ones take these writes. `None` without a live majority.
     fn of_majority(mut live: Vec<Self>, voters: usize) -> Option<Self> {
         live.sort_unstable();
         live.into_iter().rev().nth(voters / 2)
@@ -46,7 +46,7 @@ impl Writes {
 
 /// A member's knowledge of its own disk and of the others'.
 #[derive(Debug, Default)]
-pub struct DiskRoom {
+pub struct MemberDisks {
     pub(super) own: Arc<DiskState>,
     /// The other servers whose disks are full.
     others: Mutex<BTreeMap<u64, Writes>>,
@@ -56,7 +56,7 @@ pub struct DiskRoom {
     steps_aside: AtomicBool,
 }
 
-/// The result of [`DiskRoom::update`].
+/// The result of [`MemberDisks::update`].
 pub(super) struct DiskDecisions {
     /// The partitions from which this server steps aside.
     pub(super) dispensable: Vec<u32>,
@@ -64,7 +64,7 @@ pub(super) struct DiskDecisions {
     pub(super) shrunk: Option<u32>,
 }
 
-impl DiskRoom {
+impl MemberDisks {
     pub(super) fn new(own: Arc<DiskState>) -> Self {
         Self {
             own,
@@ -72,7 +72,7 @@ impl DiskRoom {
         }
     }
 
-    /// Whether this server's disk has no room for more records.
+    /// Whether this server's disk has no space for more records.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.own.is_full().load(Relaxed)
@@ -97,7 +97,7 @@ impl DiskRoom {
     /// Admits the `operations` that this server is about to propose.
     ///
     /// # Errors
-    /// `DiskFull` if no majority has room for them, and `Busy` until this server has handed the partition over.
+    /// `DiskFull` if no majority has space for them, and `Busy` until this server has handed the partition over.
     pub fn admit<'a>(
         &self,
         partition: u32,
@@ -181,9 +181,9 @@ impl DiskRoom {
 
     fn set_partitions(&self, new: BTreeMap<u32, Writes>) {
         let mut old = self.partitions.lock();
-        let has_less_room =
+        let takes_fewer_writes =
             |(partition, writes)| writes < old.get(partition).unwrap_or(&Writes::All);
-        if new.iter().any(has_less_room) {
+        if new.iter().any(takes_fewer_writes) {
             self.own.cancel_proposals();
         }
         *old = new;
@@ -191,7 +191,7 @@ impl DiskRoom {
 }
 
 /// A group that lags here, and whose leader has at most three quarters of the records that it has here. Only one such group catches
-/// up at a time, because it takes room before it makes any.
+/// up at a time, because it takes space before it frees any.
 fn shrunk_group(view: &ClusterView<'_>) -> Option<u32> {
     let mut reports = view
         .known_leaders()
@@ -211,7 +211,7 @@ mod tests {
     use super::Writes::{self, All, Deletes};
 
     #[test]
-    fn a_partition_takes_the_writes_for_which_a_live_majority_has_room() {
+    fn a_partition_takes_the_writes_for_which_a_live_majority_has_space() {
         for (live, voters, expected) in [
             (vec![All, Writes::None, All], 3, Some(All)),
             (vec![All, Writes::None, Deletes], 3, Some(Deletes)),
