@@ -13,11 +13,11 @@ from contextlib import contextmanager, suppress
 
 @contextmanager
 def load_balancer(hosts: list[str]) -> Iterator[str]:
-    turns = itertools.cycle(hosts)
+    rotation = itertools.cycle(hosts)
 
     class Relay(socketserver.BaseRequestHandler):
         def handle(self) -> None:
-            name, _, port = next(turns).rpartition(":")
+            name, _, port = next(rotation).rpartition(":")
             with socket.create_connection((name, int(port))) as server, suppress(ConnectionError):
                 other = {server: self.request, self.request: server}
                 while True:

@@ -222,7 +222,7 @@ def test_a_member_relays_a_burst_of_long_values_after_short_ones(start: Callable
 def test_a_client_that_stalls_in_a_long_transaction_is_closed_while_others_wait(start: Callable[..., Server]) -> None:
     server, put = start(), encode([b"SET", b"long", LONGEST * b"v"])
     with closing(server.connect()) as stalled, ThreadPoolExecutor(10) as pool, ExitStack() as stack:
-        # Four puts outgrow the transaction's turn.
+        # Four puts outgrow the transaction's reservation.
         stalled.send(b"MULTI\r\n" + 4 * put)
         assert [stalled.reply() for _ in range(5)] == [OK, *4 * [b"+QUEUED\r\n"]]
         for _ in range(10):

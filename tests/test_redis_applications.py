@@ -95,8 +95,8 @@ def test_fifty_clients_share_a_counter_and_a_lock(store: Store) -> None:
         with redis.Redis.from_url(store.urls[number % len(store.urls)]) as client:
             ways = (lambda: client.incr("n"), lambda: client.eval(script, 1, "n"), lambda: client.pipeline().incr("n").execute()[0])
             lock, sums = client.lock("lock", blocking=False), []
-            for turn in range(20):
-                if (number, turn) == (0, 10):
+            for iteration in range(20):
+                if (number, iteration) == (0, 10):
                     store.kill_leader()
                 # A slow election leaves outcomes unknown.
                 with suppress(redis.ResponseError):

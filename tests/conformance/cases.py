@@ -265,8 +265,8 @@ def a_full_store_gives_versions_and_deadlines(do: Subject) -> None:
         keys = [b"full", *(f"{kind.__name__}{n}".encode() for kind in ALL for n in range(2))]
         assert {reply.status for reply in do.library.batch([Op("put", key, value, is_plain=True) for key in keys])} == {"ok"}
     for size, count in ((2**15, 32), (2**11, 128), (len(value), 512)):
-        for turn in range(1000):
-            puts = [Op("put", b"%d/%d/%d" % (size, turn, n), b"v" * size, is_plain=True) for n in range(count)]
+        for iteration in range(1000):
+            puts = [Op("put", b"%d/%d/%d" % (size, iteration, n), b"v" * size, is_plain=True) for n in range(count)]
             if all("memory" in reply.error for reply in do.library.batch(puts)):
                 break
     do.check_error(do("put", b"v" * 2**15, expiry="in", millis=DAY_MS), FULL, "memory")

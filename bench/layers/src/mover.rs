@@ -177,7 +177,7 @@ fn move_all(mut ends: Vec<End>, stop: &AtomicBool, answer_bytes: &AtomicU64) -> 
     while !stop.load(Ordering::Relaxed) {
         let mut moved = false;
         for end in &mut ends {
-            match end.turn(&mut buffer, answer_bytes) {
+            match end.step(&mut buffer, answer_bytes) {
                 Ok(any) => moved |= any,
                 // The other thread stopped first.
                 Err(_) if stop.load(Ordering::Relaxed) => return Ok(()),
@@ -232,7 +232,7 @@ impl End {
     }
 
     /// Writes once and reads once; returns whether any byte moved. Counts the bytes that an asking end reads.
-    fn turn(&mut self, buffer: &mut [u8], answer_bytes: &AtomicU64) -> io::Result<bool> {
+    fn step(&mut self, buffer: &mut [u8], answer_bytes: &AtomicU64) -> io::Result<bool> {
         let owed = self.owed().min(BUFFER_BYTES as u64) as usize;
         let written = match owed {
             0 => 0,

@@ -4,7 +4,7 @@ use crate::api::answers::Answers;
 use crate::api::batch::Batch;
 use crate::api::operation_queues::OperationQueues;
 use crate::api::options::Options;
-use crate::cluster::group_sender::CONNECTIONS_PER_TURN;
+use crate::cluster::group_sender::CONNECTIONS_PER_INDEX;
 use crate::cluster::{Caller, ExactlyOnce, Retries};
 use crate::error::{ConnectError, ConnectionError};
 use crate::net::connect::{Greeting, greet_each, random_id};
@@ -297,7 +297,7 @@ impl GreetedServers {
     fn pool<X: PipelinedRequest + Send + 'static>(self, options: &Options) -> ConnectionPool<X> {
         let (connect, mut each) = (options.connect.clone(), options.connections_per_server);
         if self.is_of_cluster {
-            each = each.saturating_mul(CONNECTIONS_PER_TURN);
+            each = each.saturating_mul(CONNECTIONS_PER_INDEX);
         }
         let spawn = |reconnector: Reconnector<X>| drop(tokio::spawn(reconnector.keep()));
         let pool = ConnectionPool::new(connect, each, self.is_dynamic, self.routes, spawn);

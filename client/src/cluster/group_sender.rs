@@ -37,7 +37,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// A pool should have a multiple of this many connections to each server. Groups that write have connections of their own,
 /// because a server keeps the order of a connection's groups: reads would wait for the log.
 #[doc(hidden)]
-pub const CONNECTIONS_PER_TURN: NonZeroUsize = NonZeroUsize::new(2).expect("it is not 0");
+pub const CONNECTIONS_PER_INDEX: NonZeroUsize = NonZeroUsize::new(2).expect("it is not 0");
 
 /// Time for a former leader to answer groups after the client has heard of another leader, and for any replica to answer reads.
 const GRACE_TIME: Duration = Duration::from_millis(300);
@@ -76,7 +76,7 @@ const ANSWER_TIME_MIN: Duration = Duration::from_secs(5);
 ///             ack: Ack::Quorum,
 ///             bytes_max: 100,
 ///             deadline: DEADLINE,
-///             turn: 0,
+///             connection_index: 0,
 ///         }
 ///     }
 ///
@@ -287,12 +287,15 @@ impl<G: PartitionGroup> GroupSender<G> {
         };
         let reads_any = needs.reads == Reads::Any;
         let any = match reads_any && !needs.writes && !group.was_sent {
-            true => self.pool.any_standing(needs.turn),
+            true => self.pool.any_standing(needs.connection_index),
             false => None,
         };
         let goes_to_any = any.is_some();
-        let turn = needs.turn.wrapping_mul(CONNECTIONS_PER_TURN.get()) + usize::from(needs.writes);
-        let leaders = || self.pool.standing(leader.owner, turn);
+        let index = needs
+            .connection_index
+            .wrapping_mul(CONNECTIONS_PER_INDEX.get())
+            + usize::from(needs.writes);
+        let leaders = || self.pool.standing(leader.owner, index);
         let Some(connection) = any.or_else(leaders) else {
             return Err((group, Missing::Connection(leader)));
         };

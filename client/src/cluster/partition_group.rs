@@ -54,8 +54,8 @@ pub struct GroupRequirements {
     pub bytes_max: usize,
     /// How long the sender tries.
     pub deadline: Duration,
-    /// Groups with the same turn use the same connections to a server, as long as they are up: one to write, and one to read.
-    pub turn: usize,
+    /// Groups with the same index use the same connections to a server, as long as they are up: one to write, and one to read.
+    pub connection_index: usize,
 }
 
 /// One of the times that a group is sent.

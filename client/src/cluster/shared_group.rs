@@ -30,7 +30,7 @@ pub(super) struct PartSender {
     pub(super) options: Options,
     pub(super) silence: PartitionSilence,
     /// Spreads groups over connections.
-    turn: AtomicUsize,
+    next_connection_index: AtomicUsize,
 }
 
 impl PartSender {
@@ -45,7 +45,7 @@ impl PartSender {
             groups: GroupSender::new(pool, newest, spawn),
             options,
             silence: PartitionSilence::new(Instant::now(), partitions),
-            turn: AtomicUsize::new(0),
+            next_connection_index: AtomicUsize::new(0),
         })
     }
 
@@ -58,12 +58,14 @@ impl PartSender {
         let (mut parts, mut last) = (parts.into_iter().peekable(), None);
         while let Some(first) = parts.next() {
             let kind = first.part().group_kind();
-            let turn = match last {
-                Some((last_kind, turn)) if last_kind == kind || are_few_reads => turn,
-                _ => self.turn.fetch_add(1, Ordering::Relaxed),
+            let connection_index = match last {
+                Some((last_kind, connection_index)) if last_kind == kind || are_few_reads => {
+                    connection_index
+                }
+                _ => self.next_connection_index.fetch_add(1, Ordering::Relaxed),
             };
-            last = Some((kind, turn));
-            let mut group = SharedGroup::new(self, turn, first);
+            last = Some((kind, connection_index));
+            let mut group = SharedGroup::new(self, connection_index, first);
             while let Some(due) = parts.next_if(|due| group.can_take(due)) {
                 group.add(due);
             }
@@ -79,7 +81,7 @@ impl PartSender {
 pub(crate) struct SharedGroup {
     sender: Arc<PartSender>,
     kind: GroupKind,
-    turn: usize,
+    connection_index: usize,
     bytes: usize,
     members: Vec<GroupMember>,
     /// The member that was used last.
@@ -97,11 +99,11 @@ struct GroupMember {
 }
 
 impl SharedGroup {
-    fn new(sender: &Arc<PartSender>, turn: usize, first: DuePart) -> Self {
+    fn new(sender: &Arc<PartSender>, connection_index: usize, first: DuePart) -> Self {
         let mut group = Self {
             sender: Arc::clone(sender),
             kind: first.part().group_kind(),
-            turn,
+            connection_index,
             bytes: 0,
             members: Vec::new(),
             current: 0,
@@ -193,7 +195,7 @@ impl PartitionGroup for SharedGroup {
             ack: options.ack,
             bytes_max: self.bytes,
             deadline: options.deadline,
-            turn: self.turn,
+            connection_index: self.connection_index,
         }
     }
 

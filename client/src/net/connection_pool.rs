@@ -160,18 +160,18 @@ impl<X: PipelinedRequest> ConnectionPool<X> {
         line.connection(deadline).await
     }
 
-    /// A connection to `server` that is up, if there is one. The same `turn` gives the same connection while that one is up.
+    /// A connection to `server` that is up, if there is one. The same `index` gives the same connection while that one is up.
     #[must_use]
-    pub fn standing(&self, server: u32, turn: usize) -> Option<Arc<Connection<X>>> {
+    pub fn standing(&self, server: u32, index: usize) -> Option<Arc<Connection<X>>> {
         let line = self.lines().get(&server).cloned()?;
-        line.standing(turn)
+        line.standing(index)
     }
 
-    /// A connection to any server that is up. Different turns are spread over all servers.
-    pub(crate) fn any_standing(&self, turn: usize) -> Option<Arc<Connection<X>>> {
+    /// A connection to any server that is up. Different indexes are spread over all servers.
+    pub(crate) fn any_standing(&self, index: usize) -> Option<Arc<Connection<X>>> {
         let lines: Vec<_> = self.lines().values().cloned().collect();
-        let at = |offset: usize| &lines[(turn + offset) % lines.len()];
-        (0..lines.len()).find_map(|offset| at(offset).standing(turn / lines.len()))
+        let at = |offset: usize| &lines[(index + offset) % lines.len()];
+        (0..lines.len()).find_map(|offset| at(offset).standing(index / lines.len()))
     }
 
     /// Whether the pool makes no more connections.

@@ -27,7 +27,7 @@ pub(crate) async fn addresses(host: &str) -> io::Result<Vec<SocketAddr>> {
     let found = lookup(host).await?;
     match found.is_empty() {
         true => Err(no_address()),
-        false => Ok(in_turn(found)),
+        false => Ok(alternate_families(found)),
     }
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn no_address() -> io::Error {
 }
 
 /// Alternates between IPv4 and IPv6 and keeps the order within each. A family that is unreachable then costs little time.
-fn in_turn(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+fn alternate_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let of_first = |address: &SocketAddr| address.is_ipv6() == addresses[0].is_ipv6();
     let (first, second): (Vec<_>, Vec<_>) = addresses.iter().copied().partition(of_first);
     let mut ordered = Vec::with_capacity(addresses.len());
@@ -56,6 +56,6 @@ mod tests {
         let parse = |text: &str| text.parse::<SocketAddr>().unwrap();
         let found = ["[::1]:1", "[::2]:1", "[::3]:1", "1.0.0.1:1", "1.0.0.2:1"].map(parse);
         let ordered = ["[::1]:1", "1.0.0.1:1", "[::2]:1", "1.0.0.2:1", "[::3]:1"].map(parse);
-        assert_eq!(in_turn(found.to_vec()), ordered);
+        assert_eq!(alternate_families(found.to_vec()), ordered);
     }
 }

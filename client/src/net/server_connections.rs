@@ -44,7 +44,7 @@ pub(crate) struct ConnectionTarget {
 #[derive(Debug)]
 pub(crate) struct ServerConnections<X: PipelinedRequest> {
     slots: Vec<watch::Receiver<ConnectionSlot<X>>>,
-    turn: AtomicUsize,
+    next_index: AtomicUsize,
 }
 
 /// The state of one connection.
@@ -73,7 +73,7 @@ impl<X: PipelinedRequest> ServerConnections<X> {
         };
         Self {
             slots: greetings.into_iter().map(keep).collect(),
-            turn: AtomicUsize::new(0),
+            next_index: AtomicUsize::new(0),
         }
     }
 
@@ -82,11 +82,11 @@ impl<X: PipelinedRequest> ServerConnections<X> {
         &self,
         deadline: Instant,
     ) -> Result<Arc<Connection<X>>, Arc<ConnectionError>> {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
-        if let Some(connection) = self.standing(turn) {
+        let index = self.next_index.fetch_add(1, Ordering::Relaxed);
+        if let Some(connection) = self.standing(index) {
             return Ok(connection);
         }
-        let mut slot = self.slots[turn % self.slots.len()].clone();
+        let mut slot = self.slots[index % self.slots.len()].clone();
         let ready = |slot: &ConnectionSlot<X>| {
             slot.up().is_some() || matches!(slot, ConnectionSlot::Closed(_))
         };
@@ -99,9 +99,13 @@ impl<X: PipelinedRequest> ServerConnections<X> {
         }
     }
 
-    /// The first connection that is up, from number `turn` on.
-    pub(crate) fn standing(&self, turn: usize) -> Option<Arc<Connection<X>>> {
-        let standing = |offset: usize| self.slots[(turn + offset) % self.slots.len()].borrow().up();
+    /// The first connection that is up, from number `index` on.
+    pub(crate) fn standing(&self, index: usize) -> Option<Arc<Connection<X>>> {
+        let standing = |offset: usize| {
+            self.slots[(index + offset) % self.slots.len()]
+                .borrow()
+                .up()
+        };
         (0..self.slots.len()).find_map(standing)
     }
 
@@ -325,8 +329,8 @@ impl ConnectionTarget {
         if !addresses.contains(&self.seed) {
             addresses.push(self.seed.clone());
         }
-        let turn = attempts % addresses.len();
-        self.address = addresses.swap_remove(turn);
+        let index = attempts % addresses.len();
+        self.address = addresses.swap_remove(index);
     }
 
     /// Checks that the expected server has answered.

@@ -68,9 +68,9 @@ mod runtime;
 #[cfg(test)]
 mod sim;
 mod single_voter;
+mod snapshot_permits;
 mod snapshot_throttle;
 mod snapshot_transfer;
-mod snapshot_turns;
 mod state_machine;
 mod state_machine_adapter;
 #[cfg(test)]

@@ -12,8 +12,8 @@ use tokio::sync::{mpsc, oneshot};
 use crate::log_pool::LogPool;
 use crate::poll::report::Report;
 use crate::rpc_error::RpcError;
+use crate::snapshot_permits::SnapshotPermits;
 use crate::snapshot_throttle::SnapshotThrottle;
-use crate::snapshot_turns::SnapshotTurns;
 use crate::task;
 use crate::transport::{Lane, SendError, Transport};
 use crate::wire::{self, Body, Envelope, Malformed, RefusedRequest, Reply, Request};
@@ -40,7 +40,7 @@ pub(crate) struct Rpc {
     handlers: RefCell<HashMap<u32, Rc<dyn RpcHandler>>>,
     messages: RefCell<Option<mpsc::Sender<NodeMessage>>>,
     pub(crate) copies: SnapshotThrottle,
-    pub(crate) snapshot_turns: Rc<SnapshotTurns>,
+    pub(crate) snapshot_permits: Rc<SnapshotPermits>,
     pub(crate) log_pool: Rc<LogPool>,
 }
 
@@ -53,7 +53,7 @@ impl Rpc {
             handlers: RefCell::default(),
             messages: RefCell::default(),
             copies: SnapshotThrottle::default(),
-            snapshot_turns: Rc::default(),
+            snapshot_permits: Rc::default(),
             log_pool: Rc::default(),
         });
         let weak = Rc::downgrade(&rpc);

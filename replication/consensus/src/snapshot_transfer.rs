@@ -46,7 +46,7 @@ pub(crate) async fn send(
     let time_limit = config.election_max;
     let (vote, transfer) = (begin.vote, begin.transfer);
     let stands_at = begin.meta.last_log_id.map_or(0, |id| id.index);
-    // The member may first have to wait for its turn.
+    // The member may first have to wait for a permit.
     log.keep_for(peer.to, stands_at);
     let first = Request::Begin(Box::new(begin));
     match call(peer, first, time_limit).await? {

@@ -34,7 +34,7 @@ use crate::memory::{ConnectionMemory, MemoryShare, RequestMemory, exhausted};
 use crate::metered_stream::{MeteredStream, ReadMeter};
 use crate::request_body::RequestBody;
 use crate::rights::{NO_USER, RIGHTS};
-use crate::store::{Backend, SendFuture, Store, TURN};
+use crate::store::{Backend, RESERVATION, SendFuture, Store};
 
 type Stream = SecureStream<TcpStream>;
 
@@ -129,11 +129,11 @@ impl Gateway {
         }
         // The kernel closes a connection whose peer has read nothing for this long. The call fails only for a closed socket.
         let _ = SockRef::from(stream.socket()).set_tcp_user_timeout(Some(self.idle_timeout));
-        let turns = self.store.backend.request_turns();
+        let reservations = self.store.backend.reservation_factory();
         let connection = Arc::new(Connection {
             peer,
             gateway: self,
-            memory: ConnectionMemory::new(share, turns),
+            memory: ConnectionMemory::new(share, reservations),
             requests: AtomicU64::new(0),
         });
         let stream = MeteredStream::new(stream, meter, connection.memory.sent_bytes.clone());
@@ -314,9 +314,12 @@ impl Connection {
         let is_write = !request.method().is_safe();
         let request = request.map(|incoming| self.body(incoming, false, &memory));
         let response = http::respond(request, &self.gateway.store);
-        let response = TURN.scope(memory.turn.clone(), response);
+        let response = RESERVATION.scope(memory.reservation.clone(), response);
         let (head, data) = RIGHTS.scope(rights, response).await.into_parts();
-        let response = match self.memory.count_until_sent(data, memory.turn.clone()) {
+        let response = match self
+            .memory
+            .count_until_sent(data, memory.reservation.clone())
+        {
             Some(data) => Response::from_parts(head, data),
             None => http::fault_response(&exhausted(is_write, self.backend()), &Body::empty()),
         };
@@ -335,13 +338,14 @@ impl Connection {
         let method = request.uri().path().rsplit('/').next();
         let may_write = !matches!(method, Some("RawGet" | "RawKeys" | "RawScan"));
         let request = request.map(|incoming| self.body(incoming, true, &memory));
-        let mut turn = memory.turn.clone();
-        let response = TURN.scope(turn.clone(), self.gateway.services.respond(request));
+        let mut reservation = memory.reservation.clone();
+        let response =
+            RESERVATION.scope(reservation.clone(), self.gateway.services.respond(request));
         let response = RIGHTS.scope(rights, response).await;
         // It holds the connection until the response is sent, see `unused_for`.
         let count = move |frame: Frame<Bytes>| match frame
             .into_data()
-            .map(|it| self.memory.count_until_sent(it, turn.take()))
+            .map(|it| self.memory.count_until_sent(it, reservation.take()))
         {
             Ok(Some(data)) => Frame::data(data),
             Ok(None) => {

@@ -26,4 +26,4 @@ mod store;
 pub use connections::{Gateway, Protocol, refuse};
 pub use memory::SHORT_BYTES_MAX;
 pub use metered_stream::ReadMeter;
-pub use store::{Backend, RequestTurn, RequestTurnFactory};
+pub use store::{Backend, RequestReservation, RequestReservationFactory};

@@ -1,5 +1,5 @@
-//! Bounds on the memory of requests and responses. Long ones wait for a [turn](RequestTurn), and the others count in the connection's
-//! share.
+//! Bounds on the memory of requests and responses. Long ones wait for a [reservation](RequestReservation), and the others count in the
+//! connection's share.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,12 +10,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use crate::fault::{Fault, FaultKind};
-use crate::store::{Backend, RequestTurn, RequestTurnFactory};
+use crate::store::{Backend, RequestReservation, RequestReservationFactory};
 
 /// The memory of a response beside its data: tonic's buffer. Shorter responses are never withheld.
 const RESPONSE_BYTES: usize = 8 << 10;
 
-/// A request or a response up to this length needs no turn.
+/// A request or a response up to this length needs no reservation.
 pub const SHORT_BYTES_MAX: usize = 20 << 10;
 /// A client that reads less than this has only received control frames.
 const PROGRESS_BYTES_MIN: u64 = 4 << 10;
@@ -27,7 +27,7 @@ pub(crate) type MemoryShare = Box<dyn FnMut(usize) -> bool + Send>;
 /// The bytes of a connection's requests and responses.
 pub(crate) struct ConnectionMemory {
     bytes: Mutex<(usize, MemoryShare)>,
-    turns: Option<RequestTurnFactory>,
+    reservations: Option<RequestReservationFactory>,
     unsent_bytes: watch::Sender<usize>,
     /// Queues the waiting requests, so that a sent response wakes only one.
     order: tokio::sync::Mutex<()>,
@@ -39,10 +39,13 @@ pub(crate) struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
-    pub(crate) fn new(share: MemoryShare, turns: Option<RequestTurnFactory>) -> Arc<Self> {
+    pub(crate) fn new(
+        share: MemoryShare,
+        reservations: Option<RequestReservationFactory>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             bytes: Mutex::new((0, share)),
-            turns,
+            reservations,
             unsent_bytes: watch::Sender::new(0),
             order: tokio::sync::Mutex::new(()),
             long_responses: AtomicUsize::new(0),
@@ -62,7 +65,10 @@ impl ConnectionMemory {
         Arc::new(RequestMemory {
             connection: self.clone(),
             bytes: AtomicUsize::new(0),
-            turn: self.turns.as_ref().map(|new_turn| new_turn()),
+            reservation: self
+                .reservations
+                .as_ref()
+                .map(|new_reservation| new_reservation()),
         })
     }
 
@@ -96,16 +102,17 @@ impl ConnectionMemory {
     pub(crate) fn count_until_sent(
         self: &Arc<Self>,
         data: Bytes,
-        turn: Option<Arc<dyn RequestTurn>>,
+        reservation: Option<Arc<dyn RequestReservation>>,
     ) -> Option<Bytes> {
         let bytes = RESPONSE_BYTES + data.len();
-        let turn = turn.filter(|turn| turn.cover_response(bytes));
-        let fits =
-            turn.is_some() || self.change(|held| held + bytes) || data.len() <= RESPONSE_BYTES;
+        let reservation = reservation.filter(|reservation| reservation.cover_response(bytes));
+        let fits = reservation.is_some()
+            || self.change(|held| held + bytes)
+            || data.len() <= RESPONSE_BYTES;
         self.unsent_bytes.send_modify(|unsent| *unsent += bytes);
         let response = ResponseData {
             data,
-            turn,
+            reservation,
             connection: self.clone(),
         };
         if response.is_long() {
@@ -146,11 +153,11 @@ pub(crate) fn exhausted(may_have_written: bool, backend: &dyn Backend) -> Fault 
 pub(crate) struct RequestMemory {
     connection: Arc<ConnectionMemory>,
     bytes: AtomicUsize,
-    pub(crate) turn: Option<Arc<dyn RequestTurn>>,
+    pub(crate) reservation: Option<Arc<dyn RequestReservation>>,
 }
 
 impl RequestMemory {
-    /// Counts bytes of a body without a turn. Returns `false` if they do not fit into the share.
+    /// Counts bytes of a body without a reservation. Returns `false` if they do not fit into the share.
     pub(crate) fn receive(&self, bytes: usize) -> bool {
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         self.connection.change(|held| held + bytes)
@@ -165,21 +172,21 @@ impl Drop for RequestMemory {
 
 struct ResponseData {
     data: Bytes,
-    /// Without a turn the data counts in the connection's share.
-    turn: Option<Arc<dyn RequestTurn>>,
+    /// Without a reservation the data counts in the connection's share.
+    reservation: Option<Arc<dyn RequestReservation>>,
     connection: Arc<ConnectionMemory>,
 }
 
 impl ResponseData {
     fn is_long(&self) -> bool {
-        self.turn.is_some() || self.data.len() > SHORT_BYTES_MAX
+        self.reservation.is_some() || self.data.len() > SHORT_BYTES_MAX
     }
 }
 
 impl Drop for ResponseData {
     fn drop(&mut self) {
         let (bytes, connection) = (RESPONSE_BYTES + self.data.len(), &self.connection);
-        if self.turn.is_none() {
+        if self.reservation.is_none() {
             connection.change(|held| held - bytes);
         }
         if self.is_long() {

@@ -23,14 +23,14 @@ pub(crate) struct RequestBody {
     /// Whether the first bytes have the length of a gRPC message.
     is_grpc: bool,
     received_bytes: usize,
-    turn: BodyTurn,
+    reservation: BodyReservation,
     memory: Arc<RequestMemory>,
     store: Arc<Store>,
     time_max: Duration,
     timer: Pin<Box<Sleep>>,
 }
 
-enum BodyTurn {
+enum BodyReservation {
     /// The body is short so far.
     NotNeeded,
     /// The frame that announced a long body is held back, because tonic would allocate the whole body at once.
@@ -51,23 +51,24 @@ impl RequestBody {
             incoming,
             is_grpc,
             received_bytes: 0,
-            turn: BodyTurn::NotNeeded,
+            reservation: BodyReservation::NotNeeded,
             memory,
             store,
             time_max,
             timer: Box::pin(sleep(time_max)),
         };
-        if let Some(wait) = body.turn_for(body.incoming.size_hint().lower() as usize) {
-            body.turn = BodyTurn::Awaited(wait, None);
+        if let Some(wait) = body.reservation_for(body.incoming.size_hint().lower() as usize) {
+            body.reservation = BodyReservation::Awaited(wait, None);
         }
         body
     }
 
-    /// The wait for the turn of a body of `bytes`, if it needs one. A longer one than allowed is refused without being read.
-    fn turn_for(&self, bytes: usize) -> Option<SendFuture<'static, ()>> {
+    /// Returns the wait that reserves memory for a body of `bytes`, if it needs a reservation.
+    /// A longer body than allowed is refused without being read.
+    fn reservation_for(&self, bytes: usize) -> Option<SendFuture<'static, ()>> {
         let is_long = (SHORT_BYTES_MAX + 1..=MESSAGE_BYTES_MAX).contains(&bytes);
-        let turn = self.memory.turn.as_ref().filter(|_| is_long)?;
-        Some(turn.wait_for_request(bytes))
+        let reservation = self.memory.reservation.as_ref().filter(|_| is_long)?;
+        Some(reservation.wait_for_request(bytes))
     }
 
     /// The length of the whole body, as far as its next `data` tells.
@@ -83,15 +84,15 @@ impl RequestBody {
         }
     }
 
-    /// Returns `None` if the frame waits for the body's turn.
+    /// Returns `None` if the frame waits for the body's reservation.
     fn take(&mut self, frame: Frame<Bytes>) -> Result<Option<Frame<Bytes>>, Fault> {
-        if let BodyTurn::Granted(silence) = &mut self.turn {
+        if let BodyReservation::Granted(silence) = &mut self.reservation {
             *silence = None;
             return Ok(Some(frame));
         }
         let data = frame.data_ref().map_or(&[][..], |data| data);
-        if let Some(wait) = self.turn_for(self.expected_bytes(data)) {
-            self.turn = BodyTurn::Awaited(wait, Some(frame));
+        if let Some(wait) = self.reservation_for(self.expected_bytes(data)) {
+            self.reservation = BodyReservation::Awaited(wait, Some(frame));
             return Ok(None);
         }
         self.received_bytes += data.len();
@@ -103,7 +104,7 @@ impl RequestBody {
 
     /// Ready with the fault of a client that is late.
     fn poll_late(&mut self, context: &mut Context<'_>) -> Poll<Fault> {
-        if let BodyTurn::Granted(silence) = &mut self.turn {
+        if let BodyReservation::Granted(silence) = &mut self.reservation {
             let limit = silence.get_or_insert_with(|| self.store.backend.stall_limit());
             if limit.as_mut().poll(context).is_ready() {
                 *silence = None;
@@ -132,10 +133,10 @@ impl Body for RequestBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Fault>>> {
         let this = self.get_mut();
         loop {
-            if let BodyTurn::Awaited(wait, frame) = &mut this.turn {
+            if let BodyReservation::Awaited(wait, frame) = &mut this.reservation {
                 ready!(wait.as_mut().poll(context));
                 let frame = frame.take();
-                this.turn = BodyTurn::Granted(None);
+                this.reservation = BodyReservation::Granted(None);
                 // The wait was not the client's fault.
                 this.timer.as_mut().reset(Instant::now() + this.time_max);
                 if let Some(frame) = frame {
@@ -154,7 +155,8 @@ impl Body for RequestBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        !matches!(self.turn, BodyTurn::Awaited(_, Some(_))) && self.incoming.is_end_stream()
+        !matches!(self.reservation, BodyReservation::Awaited(_, Some(_)))
+            && self.incoming.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -40,8 +40,8 @@ pub trait Backend: Send + Sync {
         false
     }
 
-    /// Called for each new connection. Without turns, long requests and responses never wait for memory.
-    fn request_turns(&self) -> Option<RequestTurnFactory> {
+    /// Called for each new connection. Without reservations, long requests and responses never wait for memory.
+    fn reservation_factory(&self) -> Option<RequestReservationFactory> {
         None
     }
 
@@ -65,11 +65,11 @@ pub trait Backend: Send + Sync {
     }
 }
 
-/// Makes the turn for each request of one connection.
-pub type RequestTurnFactory = Box<dyn Fn() -> Arc<dyn RequestTurn> + Send + Sync>;
+/// Makes the reservation for each request of one connection.
+pub type RequestReservationFactory = Box<dyn Fn() -> Arc<dyn RequestReservation> + Send + Sync>;
 
 /// The memory that the server reserves for one request and its response, until this is dropped.
-pub trait RequestTurn: Send + Sync {
+pub trait RequestReservation: Send + Sync {
     /// Waits until the server has the memory for a body of `bytes`.
     fn wait_for_request(&self, bytes: usize) -> SendFuture<'static, ()>;
 
@@ -81,8 +81,8 @@ pub trait RequestTurn: Send + Sync {
 }
 
 tokio::task_local! {
-    /// The turn of the request that is executed.
-    pub(crate) static TURN: Option<Arc<dyn RequestTurn>>;
+    /// The reservation of the request that is executed.
+    pub(crate) static RESERVATION: Option<Arc<dyn RequestReservation>>;
 }
 
 /// Bounds the answers whose lengths are not known yet.
@@ -104,8 +104,8 @@ impl Store {
 
     /// The answers to at most [`UNANSWERED_MAX`] operations.
     pub(crate) async fn execute(&self, batch: Batch) -> Answers {
-        if let Ok(Some(turn)) = TURN.try_with(Option::clone) {
-            return turn.execute(batch).await;
+        if let Ok(Some(reservation)) = RESERVATION.try_with(Option::clone) {
+            return reservation.execute(batch).await;
         }
         if self.backend.bounds_answers() {
             return self.backend.execute(batch).await;

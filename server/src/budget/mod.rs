@@ -13,7 +13,7 @@
 //! | window of 64 operations | about 12 KiB per thread |
 //! | answers | up to 512 KiB per thread; with short values only 288 KiB of them become resident |
 //!
-//! Long requests and answers wait for their `turns`. A connection is closed only if its other memory grows beyond the budget.
+//! Long requests and answers wait for `reservations` of memory. A connection is closed only if its other memory grows beyond the budget.
 //!
 //! Several limits bound a server's buffers. They are independent, so they add up.
 //!
@@ -22,17 +22,17 @@
 //! | connections of all protocols | one shared budget | this file |
 //! | receive buffers of clients' sockets | 16 KiB each, and a pool of 13 MiB | `server/src/budget/socket_buffer.rs` |
 //! | commands that Redis connections read ahead | half of that budget | `server/src/net/connection/read_ahead.rs` |
-//! | long requests and answers | half of that budget, and five eighths for medium ones | `server/src/budget/turns.rs` |
+//! | long requests and answers | half of that budget, and five eighths for medium ones | `server/src/budget/reservations.rs` |
 //! | short ones of an HTTP or gRPC connection | a quarter of that budget; 256 KiB once it is nearly used up | this file |
 //! | values that a member awaits from leaders | 2,048, and fewer long ones | `server/src/dispatch/value_budget.rs` |
 
 pub(crate) mod answer_limit;
 pub(crate) mod buffers;
 pub(crate) mod connection_limit;
+pub(crate) mod reservations;
 #[cfg(feature = "dispatch")]
-pub(crate) mod shared_turn;
+pub(crate) mod shared_reservation;
 pub(crate) mod socket_buffer;
-pub(crate) mod turns;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -40,8 +40,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use batchkv_protocol::limits::{FRAME_BYTES, REQUEST_FRAME_BYTES};
 use tokio::sync::Notify;
 
+use crate::budget::reservations::ReservationQueues;
 use crate::budget::socket_buffer::SocketBufferPool;
-use crate::budget::turns::TurnQueues;
 
 /// With more stalled peers than the first number, answers are sent frame by frame; with more than the second, in small
 /// frames. Counting the bytes of all buffers instead would halve the throughput of a thousand healthy connections.
@@ -89,7 +89,7 @@ pub struct Budget {
     /// Open connections of batchkv's and Redis' protocols.
     connections: AtomicUsize,
     stalled_peers: AtomicUsize,
-    turns: TurnQueues,
+    reservations: ReservationQueues,
     /// Permits for the fixed buffers of HTTP and gRPC connections: three quarters of the budget.
     #[cfg(feature = "gateway")]
     pub(crate) gateway_connections: tokio::sync::Semaphore,
@@ -133,7 +133,7 @@ impl Budget {
             finished: Notify::new(),
             connections: AtomicUsize::new(0),
             stalled_peers: AtomicUsize::new(0),
-            turns: TurnQueues::new(bytes_max),
+            reservations: ReservationQueues::new(bytes_max),
             #[cfg(feature = "gateway")]
             gateway_connections: tokio::sync::Semaphore::new(
                 (bytes_max / 4 * 3).min(u32::MAX.into()) as usize,

@@ -182,8 +182,8 @@ mod tests {
             SocketBuffer::new(Arc::clone(pool), socket)
         };
         let mut buffers: Vec<_> = (0..count).map(new).collect();
-        for turn in 0..100 * count {
-            buffers[turn % count].received(socket, read_bytes);
+        for read in 0..100 * count {
+            buffers[read % count].received(socket, read_bytes);
         }
         buffers
     }

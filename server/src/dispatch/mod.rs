@@ -36,8 +36,8 @@ pub(crate) use self::pipeline::{Drained, Pipeline};
 use self::store_figures::Census;
 use self::value_budget::ValueBudget;
 use crate::budget::answer_limit::AnswerLimit;
-use crate::budget::shared_turn::SharedTurn;
-use crate::budget::turns::Turn;
+use crate::budget::reservations::BufferReservation;
+use crate::budget::shared_reservation::SharedReservation;
 use crate::dispatch::batch_executor::BatchExecutor;
 use crate::executor::batch_answers::BatchAnswers;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
@@ -45,7 +45,7 @@ use crate::executor::member_api::MemberApi;
 use crate::executor::{SendFuture, clock};
 
 /// The most memory that a batch reserves for its values: those of a whole gRPC response.
-const TURN_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
+const RESERVATION_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
 
 /// Tells whether a key is meant.
 pub(crate) type KeyChoice<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
@@ -55,13 +55,13 @@ pub trait Store: Send + Sync {
     /// Executes a batch without scans, as the library's `Client::execute` does. All values are in memory at the end.
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers>;
 
-    /// As [`execute`](Self::execute), but long values wait until `turn` has the memory for them.
-    fn execute_in_turn(
+    /// As [`execute`](Self::execute), but long values wait until `reservation` has the memory for them.
+    fn execute_with_reservation(
         self: Arc<Self>,
         batch: Batch,
-        turn: Arc<SharedTurn>,
+        reservation: Arc<SharedReservation>,
     ) -> SendFuture<'static, Answers> {
-        drop(turn);
+        drop(reservation);
         self.execute(batch)
     }
 
@@ -114,8 +114,8 @@ pub trait Store: Send + Sync {
 enum AnswerMemory<'a> {
     /// The batch stops at this limit, which then has the length of the withheld value.
     Fixed(&'a mut AnswerLimit),
-    /// The batch waits until this turn has enough.
-    Turn(Arc<SharedTurn>),
+    /// The batch waits until this reservation has enough.
+    Reservation(Arc<SharedReservation>),
 }
 
 /// Executes operations here, or has them executed by their leaders. All threads share it.
@@ -202,7 +202,9 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
         while next < batch.len() || !pipeline.is_empty() {
             sink.limit = AnswerLimit::new(match &memory {
                 AnswerMemory::Fixed(limit) => limit.bytes_max,
-                AnswerMemory::Turn(turn) => Turn::answer_bytes_max(turn.get().as_ref()),
+                AnswerMemory::Reservation(reservation) => {
+                    BufferReservation::answer_bytes_max(reservation.get().as_ref())
+                }
             });
             pipeline.limit = sink.limit;
             let end = batch.len().min(next + WINDOW_OPERATIONS);
@@ -214,9 +216,9 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
             if next < end || next == batch.len() {
                 while pipeline.drain(X::apply_for_batch, &mut sink) == Drained::Waiting {
                     pipeline.ready().await;
-                    // While memory is free, fetched values are kept without a turn. Otherwise they would be fetched twice.
-                    if let AnswerMemory::Turn(turn) = &memory {
-                        pipeline.limit = AnswerLimit::new(turn.answer_bytes_max());
+                    // While memory is free, fetched values are kept without a reservation. Otherwise they would be fetched twice.
+                    if let AnswerMemory::Reservation(reservation) = &memory {
+                        pipeline.limit = AnswerLimit::new(reservation.answer_bytes_max());
                     }
                 }
             }
@@ -225,8 +227,10 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
             let wanted_bytes = all_bytes.max(pipeline.limit.withheld_bytes);
             match &mut memory {
                 _ if wanted_bytes == 0 => {}
-                AnswerMemory::Turn(turn) => {
-                    turn.wait_for_answer(wanted_bytes.min(TURN_BYTES_MAX)).await
+                AnswerMemory::Reservation(reservation) => {
+                    reservation
+                        .wait_for_answer(wanted_bytes.min(RESERVATION_BYTES_MAX))
+                        .await
                 }
                 AnswerMemory::Fixed(limit) => {
                     let next_bytes = sink
@@ -238,8 +242,8 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
                 }
             }
         }
-        if let AnswerMemory::Turn(turn) = memory {
-            turn.cover(sink.answers.value_bytes());
+        if let AnswerMemory::Reservation(reservation) = memory {
+            reservation.cover(sink.answers.value_bytes());
         }
         sink.answers
     }
@@ -273,12 +277,12 @@ impl<X: BatchExecutor + ?Sized> Store for Dispatcher<X> {
         })
     }
 
-    fn execute_in_turn(
+    fn execute_with_reservation(
         self: Arc<Self>,
         batch: Batch,
-        turn: Arc<SharedTurn>,
+        reservation: Arc<SharedReservation>,
     ) -> SendFuture<'static, Answers> {
-        Box::pin(self.execute_batch(batch, AnswerMemory::Turn(turn)))
+        Box::pin(self.execute_batch(batch, AnswerMemory::Reservation(reservation)))
     }
 
     fn shortage(&self, refusal: Refusal) -> Option<String> {

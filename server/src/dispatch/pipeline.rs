@@ -25,7 +25,7 @@ const LONG_BATCH_BYTES: usize = 64 << 10;
 const OPERATION_BYTES: usize = 48;
 /// Bytes of values that a forwarded batch should bring, judged by the one before. They stay in memory until the peer reads them.
 const FORWARDED_BYTES: usize = 1 << 20;
-/// The most bytes that a protocol adds to a value. The turn of a fetched value must cover the whole reply.
+/// The most bytes that a protocol adds to a value. The reservation of a fetched value must cover the whole reply.
 const REPLY_OVERHEAD_BYTES_MAX: usize = 1 << 10;
 /// Operations that return values in a connection's first forwarded batch, and most in a later one.
 const FIRST_VALUES: usize = 64;

@@ -70,24 +70,31 @@ impl ResponseWriter {
     /// request has no more answers to come.
     pub(crate) fn execute<X: Executor>(
         &mut self,
-        turn: &mut AdvanceContext<'_, X>,
+        context: &mut AdvanceContext<'_, X>,
         body: &[u8],
         cursor: &mut WindowCursor,
         head: FrameHeader,
         resumption: Option<&X::Resumption>,
         is_last: impl FnOnce() -> bool,
     ) -> Result<StopReason, Malformed> {
-        let mut window = turn.scratch.take();
-        let (clock, frame_bytes, executor) = (self.clock, turn.frame_bytes(), turn.executor);
+        let mut window = context.scratch.take();
+        let (clock, frame_bytes, executor) = (self.clock, context.frame_bytes(), context.executor);
         let fresh = || resumption.and_then(|resumption| executor.freshness(resumption));
-        let answer_bytes_max = turn.limit.bytes_max;
-        let mut writer = begin(turn.out, head, frame_bytes, clock, &mut self.seen, fresh())
-            .withholding_above(answer_bytes_max);
+        let answer_bytes_max = context.limit.bytes_max;
+        let mut writer = begin(
+            context.out,
+            head,
+            frame_bytes,
+            clock,
+            &mut self.seen,
+            fresh(),
+        )
+        .withholding_above(answer_bytes_max);
         let stop = loop {
             let fits = if cursor.is_refused() {
                 cursor.answer_refused(&mut writer, &mut self.counters)
             } else if cursor.is_held() {
-                let (found, counters) = (&mut turn.scratch.found, &mut self.counters);
+                let (found, counters) = (&mut context.scratch.found, &mut self.counters);
                 let frame = (&mut writer, frame_bytes);
                 match cursor.answer_scans(executor, body, frame, found, counters)? {
                     Some(fits) => fits,
@@ -117,16 +124,23 @@ impl ResponseWriter {
                 fits
             };
             if !fits {
-                turn.limit.withheld_bytes = writer.withheld_bytes();
+                context.limit.withheld_bytes = writer.withheld_bytes();
                 self.ruled_out += finish(writer, false, head, clock, fresh());
-                if turn.is_full() {
+                if context.is_full() {
                     break StopReason::Full;
                 }
-                writer = begin(turn.out, head, frame_bytes, clock, &mut self.seen, fresh())
-                    .withholding_above(answer_bytes_max);
+                writer = begin(
+                    context.out,
+                    head,
+                    frame_bytes,
+                    clock,
+                    &mut self.seen,
+                    fresh(),
+                )
+                .withholding_above(answer_bytes_max);
             }
         };
-        turn.scratch.give_back(window);
+        context.scratch.give_back(window);
         Ok(stop)
     }
 
@@ -134,22 +148,22 @@ impl ResponseWriter {
     /// are if `fresh` is set.
     pub(crate) fn hand_on<X>(
         &mut self,
-        turn: &mut AdvanceContext<'_, X>,
+        context: &mut AdvanceContext<'_, X>,
         kept: &AnswerBuffer,
         cursor: &mut AnswerBufferCursor,
         head: FrameHeader,
         fresh: Option<Freshness>,
         is_last: bool,
     ) -> StopReason {
-        let (clock, frame_bytes) = (self.clock, turn.frame_bytes());
+        let (clock, frame_bytes) = (self.clock, context.frame_bytes());
         loop {
-            let mut writer = begin(turn.out, head, frame_bytes, clock, &mut self.seen, fresh);
+            let mut writer = begin(context.out, head, frame_bytes, clock, &mut self.seen, fresh);
             if kept.hand_on(cursor, &mut writer) {
                 self.ruled_out += finish(writer, is_last, head, clock, fresh);
                 return StopReason::End;
             }
             self.ruled_out += finish(writer, false, head, clock, fresh);
-            if turn.is_full() {
+            if context.is_full() {
                 return StopReason::Full;
             }
         }

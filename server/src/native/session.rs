@@ -38,7 +38,7 @@ use crate::native::response_writer::{AdvanceContext, FrameHeader, ResponseWriter
 
 /// A peer that has sent more than this without a hello is disconnected.
 const FIRST_BYTES_MAX: usize = 3 * REQUEST_FRAME_BYTES;
-/// A frame expects at most this many returned bytes. Its turn may exceed the budget, so a larger one could close other connections.
+/// A frame expects at most this many returned bytes. Its reservation may exceed the budget, so a larger one could close other connections.
 const EXPECTED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 /// Why [`Session::advance`] returned.
@@ -86,7 +86,7 @@ pub struct Session<R = ()> {
     map_version: u64,
     /// For the next call of [`advance`](Self::advance).
     pub(crate) answer_limit: AnswerLimit,
-    /// A frame whose deferred groups return more than this waits until the connection has a longer turn.
+    /// A frame whose deferred groups return more than this waits until the connection has a larger reservation.
     pub(crate) returned_bytes_max: usize,
 }
 
@@ -111,7 +111,7 @@ enum CompletedGroup<R> {
 enum SessionStep {
     /// There may be more to do.
     Done,
-    /// There is no complete frame, or the frame lacks its turn.
+    /// There is no complete frame, or the frame lacks its reservation.
     Starved,
     /// Pending groups must be completed first.
     Blocked,
@@ -260,7 +260,7 @@ impl<R: Send + 'static> Session<R> {
         out: &mut SendBuffer,
         bytes: usize,
     ) -> Progress {
-        let turn = &mut AdvanceContext {
+        let context = &mut AdvanceContext {
             executor,
             scratch,
             out,
@@ -268,18 +268,18 @@ impl<R: Send + 'static> Session<R> {
             limit: self.answer_limit,
         };
         while !self.failed {
-            if turn.is_full() {
-                self.answer_limit = turn.limit;
+            if context.is_full() {
+                self.answer_limit = context.limit;
                 return Progress::More;
             }
-            match self.step(turn, input) {
+            match self.step(context, input) {
                 Ok(SessionStep::Done) => {}
                 Ok(SessionStep::Starved) => return Progress::Idle,
                 Ok(SessionStep::Blocked) => return Progress::Waiting,
                 Err(fault) => {
                     self.failed = true;
                     self.is_denied = fault.is_denial();
-                    write_error(&fault.to_string(), turn.out);
+                    write_error(&fault.to_string(), context.out);
                 }
             }
         }
@@ -289,14 +289,14 @@ impl<R: Send + 'static> Session<R> {
     /// Answers a completed group or uses one frame, in whole or in part.
     fn step(
         &mut self,
-        turn: &mut AdvanceContext<'_, impl Executor<Resumption = R>>,
+        context: &mut AdvanceContext<'_, impl Executor<Resumption = R>>,
         input: &mut ReceiveBuffer,
     ) -> Result<SessionStep, ProtocolError> {
-        if (self.has_pending() || self.asked) && self.answer_completed(turn)? {
+        if (self.has_pending() || self.asked) && self.answer_completed(context)? {
             return Ok(SessionStep::Done);
         }
         if self.is_told_of_maps() && self.identity.map.version() > self.map_version {
-            self.map_version = self.identity.map.write(turn.out);
+            self.map_version = self.identity.map.write(context.out);
             return Ok(SessionStep::Done);
         }
         let Some(body) = input.body()? else {
@@ -307,8 +307,8 @@ impl<R: Send + 'static> Session<R> {
             };
         };
         let step = match (frame::kind(body)?, self.greeted) {
-            (Kind::Control, _) => self.control(body, turn)?,
-            (Kind::Request, Some(greeted)) => self.request(turn, body, greeted)?,
+            (Kind::Control, _) => self.control(body, context)?,
+            (Kind::Request, Some(greeted)) => self.request(context, body, greeted)?,
             (Kind::Request, None) => return Err(ProtocolError::NoHello),
             (Kind::Answer, _) => return Err(ProtocolError::Unexpected),
         };
@@ -322,10 +322,10 @@ impl<R: Send + 'static> Session<R> {
     fn control(
         &mut self,
         body: &[u8],
-        turn: &mut AdvanceContext<'_, impl Executor<Resumption = R>>,
+        context: &mut AdvanceContext<'_, impl Executor<Resumption = R>>,
     ) -> Result<SessionStep, ProtocolError> {
-        let out = &mut *turn.out;
-        let admin_api = turn.executor.admin_api();
+        let out = &mut *context.out;
+        let admin_api = context.executor.admin_api();
         let Some(greeted) = self.greeted else {
             let control = Control::decode(body).map_err(|_| ProtocolError::NoHello)?;
             if let Control::Login(login) = control {
@@ -341,7 +341,7 @@ impl<R: Send + 'static> Session<R> {
             {
                 return Err(ProtocolError::Crowded(reason));
             }
-            let can = (admin_api.is_some(), turn.executor.scans());
+            let can = (admin_api.is_some(), context.executor.scans());
             let greeted = self.identity.greet(&control, can, out)?;
             self.answering.seen = greeted.references.then(ValueDedup::default);
             self.answering.clock = greeted.timed.then_some(self.identity.clock);
@@ -373,13 +373,13 @@ impl<R: Send + 'static> Session<R> {
     /// Answers as much of a request frame as fits into the output.
     fn request(
         &mut self,
-        turn: &mut AdvanceContext<'_, impl Executor<Resumption = R>>,
+        context: &mut AdvanceContext<'_, impl Executor<Resumption = R>>,
         body: &[u8],
         greeted: HandshakeResult,
     ) -> Result<SessionStep, ProtocolError> {
         let mut current = match self.current.take() {
             Some(current) => current,
-            None => self.accept(turn.executor, body, greeted)?,
+            None => self.accept(context.executor, body, greeted)?,
         };
         if current.returned_bytes > self.returned_bytes_max {
             self.current = Some(current);
@@ -400,13 +400,13 @@ impl<R: Send + 'static> Session<R> {
             };
             let cursor = &mut current.cursor;
             let answering = &mut self.answering;
-            match answering.execute(turn, body, cursor, head, None, is_last)? {
+            match answering.execute(context, body, cursor, head, None, is_last)? {
                 StopReason::End => return Ok(SessionStep::Done),
                 StopReason::Full => {
                     self.current = Some(current);
                     return Ok(SessionStep::Done);
                 }
-                StopReason::Later if self.add_pending(turn.executor, body, &mut current) => {}
+                StopReason::Later if self.add_pending(context.executor, body, &mut current) => {}
                 StopReason::Later => {
                     self.current = Some(current);
                     return Ok(SessionStep::Blocked);
@@ -465,9 +465,9 @@ impl<R: Send + 'static> Session<R> {
     #[cold]
     fn answer_completed(
         &mut self,
-        turn: &mut AdvanceContext<'_, impl Executor<Resumption = R>>,
+        context: &mut AdvanceContext<'_, impl Executor<Resumption = R>>,
     ) -> Result<bool, ProtocolError> {
-        let Some(mut completed) = self.next_completed(turn.out)? else {
+        let Some(mut completed) = self.next_completed(context.out)? else {
             return Ok(false);
         };
         let (CompletedGroup::Answered(taken, ..) | CompletedGroup::Resumed(taken, ..)) = &completed;
@@ -481,12 +481,12 @@ impl<R: Send + 'static> Session<R> {
             CompletedGroup::Answered(taken, kept, cursor) => {
                 let fresh = taken.freshness;
                 let answering = &mut self.answering;
-                answering.hand_on(turn, kept, cursor, head, fresh, is_last)
+                answering.hand_on(context, kept, cursor, head, fresh, is_last)
             }
             CompletedGroup::Resumed(taken, resumption, cursor) => {
                 let body = taken.group().bytes;
                 let answering = &mut self.answering;
-                answering.execute(turn, body, cursor, head, Some(resumption), || is_last)?
+                answering.execute(context, body, cursor, head, Some(resumption), || is_last)?
             }
         };
         match stop {

@@ -30,7 +30,7 @@ use crate::stats::{CloseReason, Stats};
 /// Time between two attempts to accept, if an attempt failed and no client could get an error.
 const RETRY_TIME: Duration = Duration::from_millis(50);
 /// Time that a client gets to read the error when no file descriptor is left for the next client.
-const TURN_AWAY_TIME: Duration = Duration::from_millis(200);
+const REJECT_TIME: Duration = Duration::from_millis(200);
 
 /// The kernel closes the connection of a vanished client after two minutes of silence. A client that is only quiet answers
 /// the probes.
@@ -138,7 +138,7 @@ impl<'a> Acceptor<'a> {
             Ok(Ok((stream, _))) => {
                 self.stats.closed(CloseReason::NoDescriptor);
                 // A client that does not read the error in time is disconnected all the same.
-                let _ = timeout(TURN_AWAY_TIME, self.turn_away(stream)).await;
+                let _ = timeout(REJECT_TIME, self.reject(stream)).await;
             }
             Ok(Err(_)) => sleep(RETRY_TIME).await,
             Err(_) => {}
@@ -147,7 +147,7 @@ impl<'a> Acceptor<'a> {
     }
 
     /// Sends the error and waits for the peer to close: closing with unread input would destroy the error message.
-    async fn turn_away(&self, stream: TcpStream) -> io::Result<()> {
+    async fn reject(&self, stream: TcpStream) -> io::Result<()> {
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft);
         let text = format!(
             "the server has no file descriptor left for a connection: its limit of open files is {files} (ulimit -n)"

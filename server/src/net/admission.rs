@@ -25,9 +25,9 @@ pub(crate) async fn admit<X: ?Sized>(
 ) -> Option<(SecureStream<TcpStream>, Admission)> {
     let stream = TcpStream::from_std(accepted.stream).ok()?;
     let handshake = async {
-        let _turn = match context.access.handshake_bytes_max() {
+        let _reservation = match context.access.handshake_bytes_max() {
             0 => None,
-            bytes => Some(context.budget.connection_turn(bytes).await),
+            bytes => Some(context.budget.reserve_connection(bytes).await),
         };
         let kind = accepted.protocol.listener_kind();
         context.access.admit(stream, kind).await

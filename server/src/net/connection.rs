@@ -5,7 +5,7 @@
 //! the socket's buffers, and the rest of one write. [`budget`](crate::budget) bounds them.
 //! Only for clients of Redis, which may write a whole pipeline first, the connection reads ahead meanwhile.
 //!
-//! Long requests and answers wait for their turn in that budget.
+//! Long requests and answers wait for a reservation in that budget.
 //!
 //! A timeout applies only to a peer that is late with something already begun. A quiet connection stays open.
 //!
@@ -20,8 +20,8 @@ mod linger;
 pub(crate) mod protocol;
 mod read_ahead;
 mod receive;
+mod reservations;
 mod response_queue;
-mod turn_taking;
 mod wakeups;
 
 use std::cell::Cell;
@@ -49,14 +49,14 @@ use crate::net::dyn_executor::DynExecutor;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
 use protocol::Protocol;
 use read_ahead::ReadAhead;
+use reservations::{ConnectionReservations, stall_limit};
 use response_queue::DelayedResponses;
-use turn_taking::{ConnectionTurns, stall_limit};
 use wakeups::Wakeups;
 
 /// After a pipeline's last write of at most this size, the connection saves the system calls of `flush`.
 const SHORT_WRITE_BYTES: usize = 4 << 10;
-/// A value may be longer than its turn expected. So the holder of a turn may exceed it, and the budget, by this much.
-const TURN_EXCESS_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+/// A value may be longer than its reservation expected. So the holder of a reservation may exceed it, and the budget, by this much.
+const RESERVATION_EXCESS_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 /// The state that the connections of one thread share.
 pub(crate) struct ThreadContext<X: ?Sized> {
@@ -133,7 +133,7 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     /// Answers after those of `output` that may not be sent yet.
     held: DelayedResponses<P::Output>,
     charge: Charge,
-    turns: ConnectionTurns,
+    reservations: ConnectionReservations,
     wakeups: Wakeups,
     reported: Counters,
     reported_frames: u64,
@@ -232,7 +232,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             output: P::Output::default(),
             held: DelayedResponses::new(context.budget.clone()),
             charge: context.budget.charge(),
-            turns: ConnectionTurns::default(),
+            reservations: ConnectionReservations::default(),
             wakeups: Wakeups::new(context.shutdown.clone()),
             reported: Counters::default(),
             reported_frames: 0,
@@ -265,14 +265,14 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         is_answered && is_read && self.output.is_empty() && self.held.is_empty()
     }
 
-    /// Returns `false` if the connection has grown beyond the budget, and no turn excuses that.
+    /// Returns `false` if the connection has grown beyond the budget, and no reservation excuses that.
     #[inline]
     fn update_charge(&mut self) -> bool {
         let buffers = self.input.capacity() + self.output.capacity();
         let held = self.session.held_bytes() + self.stream.held_bytes();
-        let reserved = self.turns.bytes();
+        let reserved = self.reservations.bytes();
         let unreserved = (buffers + held).saturating_sub(reserved);
-        self.charge.set(unreserved) || reserved > 0 && unreserved <= TURN_EXCESS_BYTES_MAX
+        self.charge.set(unreserved) || reserved > 0 && unreserved <= RESERVATION_EXCESS_BYTES_MAX
     }
 
     fn refuse_for_memory(&mut self) -> ConnectionEnd {
@@ -289,7 +289,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             }
             let withheld_bytes = self.session.withheld_bytes();
             let step = match progress {
-                _ if withheld_bytes > 0 => self.await_answer_turn(withheld_bytes).await,
+                _ if withheld_bytes > 0 => self.await_answer_reservation(withheld_bytes).await,
                 _ if !self.held.is_empty() => self.wait_at_gate(progress).await,
                 Progress::Failed if self.session.has_quit() => return ConnectionEnd::Shutdown,
                 Progress::Failed if self.session.is_denied() => {
@@ -395,7 +395,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.served();
         self.output.release();
-        self.end_answer_turn();
+        self.end_answer_reservation();
         Ok(())
     }
 
@@ -419,7 +419,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         tokio::select! {
             biased;
             writable = timeout(self.context.time_limit, writable) => Ok(writable.map_err(|_| ConnectionEnd::WriteTimeout)??),
-            () = stall_limit(&self.context.budget, self.turns.bytes() > 0) => Err(ConnectionEnd::Stalled),
+            () = stall_limit(&self.context.budget, self.reservations.bytes() > 0) => Err(ConnectionEnd::Stalled),
         }
     }
 

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
 use batchkv_gateway::{
-    Backend, Gateway, Protocol, ReadMeter, RequestTurn, RequestTurnFactory, refuse,
+    Backend, Gateway, Protocol, ReadMeter, RequestReservation, RequestReservationFactory, refuse,
 };
 use batchkv_protocol::{Partitioning, Refusal};
 
 use crate::budget::Budget;
-use crate::budget::shared_turn::{SharedTurn, WaitLocks};
+use crate::budget::reservations::SHORT_BYTES_MAX;
+use crate::budget::shared_reservation::{SharedReservation, WaitLocks};
 use crate::budget::socket_buffer::SocketBuffer;
-use crate::budget::turns::SHORT_BYTES_MAX;
 use crate::dispatch::Store;
 use crate::executor::SendFuture;
 use crate::net::admission::{AcceptedConnection, admit};
@@ -36,24 +36,27 @@ impl ThisServer {
     }
 }
 
-struct GatewayTurn {
+struct GatewayReservation {
     store: Arc<dyn Store>,
-    turn: Arc<SharedTurn>,
+    reservation: Arc<SharedReservation>,
 }
 
-impl RequestTurn for GatewayTurn {
+impl RequestReservation for GatewayReservation {
     fn wait_for_request(&self, bytes: usize) -> SendFuture<'static, ()> {
-        let turn = Arc::clone(&self.turn);
-        Box::pin(async move { turn.wait_for_request(bytes).await })
+        let reservation = Arc::clone(&self.reservation);
+        Box::pin(async move { reservation.wait_for_request(bytes).await })
     }
 
     fn execute(&self, batch: Batch) -> SendFuture<'static, Answers> {
-        Arc::clone(&self.store).execute_in_turn(batch, Arc::clone(&self.turn))
+        Arc::clone(&self.store).execute_with_reservation(batch, Arc::clone(&self.reservation))
     }
 
     fn cover_response(&self, bytes: usize) -> bool {
-        let mut turn = self.turn.get();
-        turn.as_mut().map(|turn| turn.resize(bytes)).is_some()
+        let mut reservation = self.reservation.get();
+        reservation
+            .as_mut()
+            .map(|reservation| reservation.resize(bytes))
+            .is_some()
     }
 }
 
@@ -78,14 +81,14 @@ impl Backend for ThisServer {
         self.1.is_member()
     }
 
-    fn request_turns(&self) -> Option<RequestTurnFactory> {
+    fn reservation_factory(&self) -> Option<RequestReservationFactory> {
         let store = Arc::clone(&self.0);
         let budget = Arc::clone(self.budget());
         let locks = WaitLocks::default();
         Some(Box::new(move || {
-            Arc::new(GatewayTurn {
+            Arc::new(GatewayReservation {
                 store: Arc::clone(&store),
-                turn: Arc::new(SharedTurn::new(Arc::clone(&budget), locks.clone())),
+                reservation: Arc::new(SharedReservation::new(Arc::clone(&budget), locks.clone())),
             })
         }))
     }
@@ -162,8 +165,8 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
         return refuse(protocol, stream, budget.refusal(free_bytes, own_bytes)).await;
     };
     let mut charge = budget.charge();
-    // The charge takes the memory over from the turn.
-    drop(budget.connection_turn(own_bytes).await);
+    // The charge takes the memory over from the reservation.
+    drop(budget.reserve_connection(own_bytes).await);
     charge.set(own_bytes);
     let share = Box::new(move |bytes| charge.set_within_share(own_bytes + bytes));
     let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());

@@ -45,8 +45,8 @@ use crate::stats::Stats;
 
 /// Most bytes of a command from a client that has not logged in, as in Redis.
 const STRANGER_BYTES_MAX: usize = 16 << 10;
-/// Each task may use a time slice. After so many, the thread's other connections have their turn.
-const TURN_TASKS: usize = 16;
+/// Each task may use a time slice. After so many, the thread's other connections may run.
+const TASKS_PER_ADVANCE_MAX: usize = 16;
 
 /// The protocol state of one connection.
 ///
@@ -333,7 +333,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         input: &mut Bytes,
     ) -> Option<Progress> {
         let is_withheld = context.replies.limit.withheld_bytes > 0;
-        if context.replies.is_full() || is_withheld || context.tasks >= TURN_TASKS {
+        if context.replies.is_full() || is_withheld || context.tasks >= TASKS_PER_ADVANCE_MAX {
             return Some(Progress::More);
         }
         let step = if self.inline.held().is_empty() {
@@ -407,7 +407,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
                 if !context.replies.limit.allows(bytes) {
                     return Drained::Full;
                 }
-                // The turn of a long command cannot grow, and a mere estimate must not close the connection.
+                // The reservation of a long command cannot grow, and a mere estimate must not close the connection.
                 let has_long_command = self.queued_bytes > SHORT_BYTES_MAX;
                 self.job_bytes = if has_long_command {
                     bytes.min(FRAME_BYTES_MAX)

@@ -269,13 +269,13 @@ fn check_expected(membership: &Membership, status: &ClusterStatus) {
 
 /// Reports the server's load and memory use to the member periodically.
 async fn publish_load<E: Exportable>(member: &Member<E>, observer: &Observer) {
-    let mut turns = interval(LOAD_TIME);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(LOAD_TIME);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before = observer.snapshot();
     let mut host_load = HostLoad::of(Container::here());
-    let mut at = turns.tick().await;
+    let mut at = ticks.tick().await;
     loop {
-        let now = turns.tick().await;
+        let now = ticks.tick().await;
         let snapshot = observer.snapshot();
         let served = snapshot.counters - before.counters;
         let seconds = (now - at).as_secs_f64().max(f64::EPSILON);

@@ -242,7 +242,7 @@ fn tiny_socket_buffers_on_both_sides_do_not_deadlock() {
 #[test]
 #[ignore = "full tier"]
 fn a_peer_that_stalls_in_a_long_frame_is_closed_when_another_one_needs_its_memory() {
-    // The turn of one such frame fits into the budget.
+    // The reservation of one such frame fits into the budget.
     const BUDGET_BYTES: u64 = 8 << 20;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     with_server(listener, BUDGET_BYTES, |address| {
@@ -252,7 +252,7 @@ fn a_peer_that_stalls_in_a_long_frame_is_closed_when_another_one_needs_its_memor
         let value = vec![1; VALUE_BYTES_MAX];
         let frame = stalled.request(1, |_, place| place.put(b"huge", &value));
         stalled.send(&frame[..frame.len() - 1]);
-        // The first put may get its turn before the stalled frame does.
+        // The first put may get its reservation before the stalled frame does.
         stalled.stream.set_nonblocking(true).unwrap();
         while stalled.stream.peek(&mut [0]).is_err() {
             assert_eq!(good.get(b"k"), Answered::Value(b"v".to_vec()));

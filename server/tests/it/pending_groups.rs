@@ -369,7 +369,7 @@ fn a_connection_waits_for_the_groups_of_others_when_all_together_are_too_many() 
 }
 
 #[test]
-fn a_get_that_waits_for_its_turn_does_not_block_the_put_that_has_it() {
+fn a_get_that_waits_for_its_reservation_does_not_block_the_put_that_has_it() {
     let small = Config {
         buffer_bytes_max: 4 * VALUE_BYTES_MAX as u64,
         ..config()
@@ -393,7 +393,7 @@ fn a_get_that_waits_for_its_turn_does_not_block_the_put_that_has_it() {
     let frames = reader.request(1, |_, place| place.get(b"long"));
     reader.send(&frames);
     let get = groups.recv_timeout(TIMEOUT).unwrap();
-    // The put takes the only turn, and then waits: together with the get it would exceed the bound on pending groups.
+    // The put takes the only reservation, and then waits: together with the get it would exceed the bound on pending groups.
     let received = || server.handle.observer().snapshot().bytes_received;
     let all_bytes = received() + send_put();
     wait_until("the put is not read", || received() >= all_bytes);
@@ -403,12 +403,12 @@ fn a_get_that_waits_for_its_turn_does_not_block_the_put_that_has_it() {
 }
 
 #[test]
-fn a_write_that_returns_a_long_value_waits_for_its_turn_and_a_short_one_passes_it() {
-    let one_turn = Config {
+fn a_write_that_returns_a_long_value_waits_for_its_reservation_and_a_short_one_passes_it() {
+    let one_reservation = Config {
         buffer_bytes_max: 8 * VALUE_BYTES_MAX as u64,
         ..config()
     };
-    let (server, store, groups) = start_with(one_turn, false);
+    let (server, store, groups) = start_with(one_reservation, false);
     let received = || server.handle.observer().snapshot().bytes_received;
     let send_delete = |peer: &mut Peer, key: &[u8]| {
         let frames = peer.request(1, |_, place| place.delete(key));

@@ -228,19 +228,19 @@ fn replies_are_written_only_as_far_as_they_fit() {
         encode(&[b"GET".into(), b"k".into()]).repeat(10_000),
     ] {
         bench.input.push(&commands);
-        let (mut replied, mut turns) = (0, 0);
+        let (mut replied, mut calls) = (0, 0);
         loop {
             let (input, out) = (&mut bench.input, &mut bench.out);
             let session = &mut bench.session;
             let progress = session.advance(&bench.executor, &mut bench.scratch, input, out, LIMIT);
             assert!(out.held().len() <= LIMIT);
-            (replied, turns) = (replied + out.held().len(), turns + 1);
+            (replied, calls) = (replied + out.held().len(), calls + 1);
             out.consume(LIMIT);
             if progress == Progress::Idle {
                 break;
             }
         }
-        assert!(replied > 10_000 * VALUE_BYTES && turns > replied / LIMIT);
+        assert!(replied > 10_000 * VALUE_BYTES && calls > replied / LIMIT);
     }
 }
 

@@ -127,13 +127,13 @@ async fn lost(world: &SimCluster) -> Vec<String> {
 #[test]
 fn servers_restarted_by_readiness_alone_never_take_a_majority() {
     each_seed(async |world| {
-        for turn in 0..5 {
+        for round in 0..5 {
             let replicas = 3 + below(3) as u32;
             let order = OperatorRequest::SetReplicas { replicas };
             let is_taken = async |world: &SimCluster| world.order(order).await;
             world.until("an order of replicas", is_taken).await?;
             world.replicas.set(replicas);
-            let machine = turn % world.machines.len();
+            let machine = round % world.machines.len();
             let server = world.machines[machine].server.borrow().clone();
             if let (Some(server), 0) = (server, below(2)) {
                 server.member.transfer_leaderships().await;

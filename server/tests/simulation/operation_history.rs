@@ -26,7 +26,7 @@ pub(crate) struct OperationHistory {
     faults: Vec<String>,
     moments: u64,
     /// The moments at which eras ended and began, alternately. While their number is even, an era is in progress.
-    turns: Vec<u64>,
+    era_bounds: Vec<u64>,
     /// For each era that has ended, the time from which on acknowledged writes may be lost.
     lost_since: Vec<Instant>,
     /// The events of each shared key.
@@ -62,7 +62,7 @@ impl OperationHistory {
         self.check_versions();
         self.versions.clear();
         let moment = self.moment();
-        self.turns.push(moment);
+        self.era_bounds.push(moment);
         self.lost_since.push(lost_since);
     }
 
@@ -74,16 +74,16 @@ impl OperationHistory {
     /// Begins an era: from now on no acknowledged write may be lost.
     pub(crate) fn begin_era(&mut self) {
         let moment = self.moment();
-        self.turns.push(moment);
+        self.era_bounds.push(moment);
         self.versions.clear();
     }
 
     /// The number of the present era, if one is in progress.
     pub(crate) fn era(&self) -> Option<usize> {
-        self.turns
+        self.era_bounds
             .len()
             .is_multiple_of(2)
-            .then_some(self.turns.len())
+            .then_some(self.era_bounds.len())
     }
 
     /// Records an event of a shared key. An unanswered event has no end.
@@ -98,7 +98,10 @@ impl OperationHistory {
     /// Records the version of an acknowledged write.
     pub(crate) fn stored(&mut self, partition: u32, version: u64, span: Span) {
         // A write of an earlier era may be lost, although its answer arrives now. Another write then gets its version.
-        let is_of_this_era = self.turns.last().is_none_or(|turn| span.sent > *turn);
+        let is_of_this_era = self
+            .era_bounds
+            .last()
+            .is_none_or(|bound| span.sent > *bound);
         if is_of_this_era && let Some(other) = self.versions.insert((partition, version), span) {
             let text =
                 format!("partition {partition}: version {version} twice: {other:?}, {span:?}");
@@ -111,8 +114,8 @@ impl OperationHistory {
         for (key, history) in self.histories.iter().enumerate() {
             let begins = [0]
                 .into_iter()
-                .chain(self.turns.iter().skip(1).step_by(2).copied());
-            let ends = self.turns.iter().step_by(2).copied().chain([u64::MAX]);
+                .chain(self.era_bounds.iter().skip(1).step_by(2).copied());
+            let ends = self.era_bounds.iter().step_by(2).copied().chain([u64::MAX]);
             for (from, to) in begins.zip(ends) {
                 if let Err(violation) = judge(history, from, to) {
                     self.faults.push(format!("key {key}: {violation}"));

@@ -411,7 +411,7 @@ impl Move {
     async fn reach(&self, world: &SimCluster, step: Step) -> Result<(), String> {
         let deadline = Instant::now() + Duration::from_secs(20);
         while Instant::now() < deadline {
-            // Some steps take no simulated time, only turns of tasks.
+            // Some steps take no simulated time, only polls of tasks.
             for _ in 0..32 {
                 if self.is_at(world, step) {
                     return Ok(());

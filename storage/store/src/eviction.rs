@@ -62,9 +62,9 @@ pub struct Evictor {
 #[derive(Debug)]
 #[repr(align(128))]
 struct SearchProgress {
-    /// The number of turns that partitions have had.
-    turns: AtomicU64,
-    /// The records of all partitions and of the largest, as of the first partition's last turn.
+    /// The number of visits to partitions.
+    visits: AtomicU64,
+    /// The records of all partitions and of the largest, as of the last visit to the first partition.
     records: AtomicUsize,
     largest_records: AtomicUsize,
     /// For each partition, the start of the next sample.
@@ -83,7 +83,7 @@ impl Evictor {
             disk_bytes_max: AtomicU64::new(u64::MAX),
             scores: UseScores::within((max_bytes / SCORES_PART).min(SCORES_BYTES_MAX) as usize),
             progress: Box::new(SearchProgress {
-                turns: AtomicU64::new(0),
+                visits: AtomicU64::new(0),
                 records: AtomicUsize::new(0),
                 largest_records: AtomicUsize::new(0),
                 places: (0..PARTITIONS_MAX).map(|_| AtomicU64::new(0)).collect(),
@@ -258,7 +258,7 @@ impl Evictor {
     fn next_partition(&self, engine: &dyn Exportable, partitions: u32) -> Option<u32> {
         let progress = &self.progress;
         for _ in 0..partitions {
-            let partition = (progress.turns.fetch_add(1, Relaxed) % u64::from(partitions)) as u32;
+            let partition = (progress.visits.fetch_add(1, Relaxed) % u64::from(partitions)) as u32;
             if partition == 0 {
                 let sizes = (0..partitions).map(|it| self.size(engine, it));
                 let (records, largest) =

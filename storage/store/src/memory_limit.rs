@@ -121,16 +121,16 @@ fn block_bytes(bytes: usize) -> u64 {
 
 /// The memory of puts that a server has admitted and not applied yet.
 #[derive(Debug, Clone, Default)]
-pub struct Reservations(Arc<AtomicU64>);
+pub struct PutReservations(Arc<AtomicU64>);
 
 /// Memory that is reserved until this is dropped.
 #[derive(Debug)]
-pub struct Reservation {
-    all: Reservations,
+pub struct PutReservation {
+    all: PutReservations,
     bytes: u64,
 }
 
-impl Reservations {
+impl PutReservations {
     /// Reserves `bytes` of `free_memory_bytes`, which `servers` servers may be filling at the same time. Each of them uses only its
     /// share, except for one reservation: so every put that fits is admitted in the end.
     ///
@@ -141,12 +141,12 @@ impl Reservations {
         bytes: u64,
         free_memory_bytes: u64,
         servers: u64,
-    ) -> Result<Reservation, Refusal> {
+    ) -> Result<PutReservation, Refusal> {
         if bytes > free_memory_bytes {
             return Err(Refusal::OutOfMemory);
         }
         let before = self.0.fetch_add(bytes, Ordering::Relaxed);
-        let reservation = Reservation {
+        let reservation = PutReservation {
             all: self.clone(),
             bytes,
         };
@@ -157,7 +157,7 @@ impl Reservations {
     }
 }
 
-impl Drop for Reservation {
+impl Drop for PutReservation {
     fn drop(&mut self) {
         self.all.0.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn puts_in_flight_count_until_they_are_applied() {
-        let all = Reservations::default();
+        let all = PutReservations::default();
         let refusal = |bytes, servers| all.reserve(bytes, 900, servers).err();
         assert_eq!(refusal(901, 1), Some(Refusal::OutOfMemory));
         let first = all.reserve(200, 900, 3).unwrap();

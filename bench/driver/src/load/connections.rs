@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use batchkv_client::error::{ConnectError, Loss};
 use batchkv_client::internal::cluster::GroupSender;
-use batchkv_client::internal::cluster::group_sender::{CONNECTIONS_PER_TURN, SenderTask};
+use batchkv_client::internal::cluster::group_sender::{CONNECTIONS_PER_INDEX, SenderTask};
 use batchkv_client::internal::connect::{
     ConnectOptions, Greeting, SILENCE_TIME, greet_all, greet_each, greet_over_pipe,
 };
@@ -108,7 +108,7 @@ impl WorkerConnections {
         if let Some(member) = answered.find(|greeting| greeting.is_of_cluster()) {
             let count = connections_of(config, index, member.hello().threads as usize);
             let count = NonZeroUsize::new(count).unwrap_or(NonZeroUsize::MIN);
-            let each = count.saturating_mul(CONNECTIONS_PER_TURN);
+            let each = count.saturating_mul(CONNECTIONS_PER_INDEX);
             let greeted = greeted.into_iter().map(Result::ok).collect();
             return Self::of_cluster(config, greeted, options, each, registry).await;
         }

@@ -21,7 +21,7 @@ use batchkv_protocol::{Operation, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::Engine;
-use batchkv_store::memory_limit::{self, Reservation, Reservations};
+use batchkv_store::memory_limit::{self, PutReservation, PutReservations};
 
 use crate::announcement::{Announcement, FreeMemory, HAS_DUPLICATES};
 use crate::directory::Directory;
@@ -109,7 +109,7 @@ pub struct MemberMemory<E> {
     voters: Box<[VotersMemory]>,
     /// The number of servers that may lead partitions.
     servers: AtomicU64,
-    pub(super) reservations: Reservations,
+    pub(super) reservations: PutReservations,
     /// The live bytes for which a cache's disk has space.
     disk_bytes_max: AtomicU64,
 }
@@ -128,7 +128,7 @@ impl<E: Engine> MemberMemory<E> {
             others: Mutex::default(),
             voters: (0..partitions).map(unlimited).collect(),
             servers: AtomicU64::new(1),
-            reservations: Reservations::default(),
+            reservations: PutReservations::default(),
             disk_bytes_max: AtomicU64::new(u64::MAX),
         }
     }
@@ -210,12 +210,12 @@ impl<E: Engine> MemberMemory<E> {
     /// are applied or refused. Other operations need none.
     ///
     /// # Errors
-    /// As [`Reservations::reserve`].
+    /// As [`PutReservations::reserve`].
     pub fn admit<'a>(
         &self,
         partition: u32,
         operations: impl Iterator<Item = Operation<'a>>,
-    ) -> Result<Option<Reservation>, Refusal> {
+    ) -> Result<Option<PutReservation>, Refusal> {
         let is_settling = self.is_catching_up() && !self.imports.is_receiving();
         let mut free_memory_bytes = match self.free_memory_bytes(partition) {
             Some(free_memory_bytes) => free_memory_bytes,

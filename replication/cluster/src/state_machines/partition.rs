@@ -16,7 +16,7 @@ use batchkv_consensus::{
 };
 use batchkv_protocol::Sequence;
 use batchkv_store::Exportable;
-use batchkv_store::memory_limit::Reservations;
+use batchkv_store::memory_limit::PutReservations;
 use bytes::Bytes;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -26,7 +26,7 @@ use std::sync::{Arc, OnceLock};
 #[derive(Debug)]
 pub struct PartitionMachine<E, P = ()> {
     member: Arc<ReplicaMember<E>>,
-    reservations: Reservations,
+    reservations: PutReservations,
     context: PhantomData<fn(P)>,
 }
 
@@ -101,7 +101,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
                 newest: AtomicU64::new(newest),
                 time: AtomicU64::new(time),
             }),
-            reservations: Reservations::default(),
+            reservations: PutReservations::default(),
             context: PhantomData,
         }
     }
@@ -116,7 +116,7 @@ impl<E: Exportable, P: ProposalContext> PartitionMachine<E, P> {
     /// Makes other leaders' proposals count as puts in flight until they are applied. Otherwise this server would give their
     /// memory to its own partitions, too.
     #[must_use]
-    pub(crate) fn reserving_in(self, reservations: Reservations) -> Self {
+    pub(crate) fn reserving_in(self, reservations: PutReservations) -> Self {
         Self {
             reservations,
             ..self

@@ -16,15 +16,15 @@ use super::rpc_handler::GroupRpcHandler;
 use crate::runtime::sleep_aligned;
 
 /// Followers stand one after the other, each for this time, so that they do not split the votes. It is longer than a
-/// step of the aligned timers, by which the first turn may be late.
-const TURN_TIME: Duration = Duration::from_millis(50);
-/// Turns of each follower. It needs several, because the leases of other followers may expire later than its own.
+/// step of the aligned timers, by which the first time slot may be late.
+const SLOT_TIME: Duration = Duration::from_millis(50);
+/// Time slots of each follower. It needs several, because the leases of other followers may expire later than its own.
 const ATTEMPTS: u32 = 3;
 
 /// Watches the leader of a member that may stand for election, until the group stops.
 pub(super) async fn run(member: &GroupRpcHandler, query: &PeerQuery) {
     loop {
-        let is_in_time = member.last_contact.since() < query.lease + 2 * TURN_TIME;
+        let is_in_time = member.last_contact.since() < query.lease + 2 * SLOT_TIME;
         if is_in_time && election_order(member, query).is_some() {
             campaign(member, query).await;
         }
@@ -34,14 +34,14 @@ pub(super) async fn run(member: &GroupRpcHandler, query: &PeerQuery) {
     }
 }
 
-/// Stands for election in this member's turns, as long as the leader is gone. Turns count from the end of the lease, which is
+/// Stands for election in this member's time slots, as long as the leader is gone. The slots count from the end of the lease, which is
 /// nearly the same moment for all followers.
 async fn campaign(member: &GroupRpcHandler, query: &PeerQuery) {
     for attempt in 0..ATTEMPTS {
         let Some((before, followers)) = election_order(member, query) else {
             return;
         };
-        let due = query.lease + (attempt * followers + before) * TURN_TIME;
+        let due = query.lease + (attempt * followers + before) * SLOT_TIME;
         sleep(due.saturating_sub(member.last_contact.since())).await;
         if election_order(member, query).is_some() {
             let _stopped = member.raft.trigger().elect(true).await;

@@ -21,8 +21,8 @@ use crate::monotonic_clock;
 use crate::poll::report::Report;
 use crate::raft_log::SharedLog;
 use crate::rpc::{Rpc, RpcHandler};
+use crate::snapshot_permits::SnapshotPermits;
 use crate::snapshot_transfer::{TransferEnd, TransferReceiver};
-use crate::snapshot_turns::SnapshotTurns;
 use crate::state_machine_adapter::{Raft, SnapshotContent};
 use crate::types::{LogId, Types, Vote, last_log_id};
 use crate::wire::{AppendReply, Begin, RefusedRequest, Reply, Request, VoterState};
@@ -33,7 +33,7 @@ pub(crate) struct GroupRpcHandler {
     pub(crate) log: SharedLog,
     pub(crate) receiver: TransferReceiver,
     group: u32,
-    turns: Rc<SnapshotTurns>,
+    permits: Rc<SnapshotPermits>,
     log_pool: Rc<LogPool>,
     pub(super) last_contact: LastContact,
     /// The least last entry that a candidate must have to get this member's vote; `None` while the member does not vote: see
@@ -72,7 +72,7 @@ impl GroupRpcHandler {
             log: log.clone(),
             receiver: TransferReceiver::default(),
             group,
-            turns: Rc::clone(&rpc.snapshot_turns),
+            permits: Rc::clone(&rpc.snapshot_permits),
             log_pool: Rc::clone(&rpc.log_pool),
             last_contact: last_contact.clone(),
             votes_from: Cell::new(votes.then_some(had)),
@@ -134,11 +134,11 @@ impl GroupRpcHandler {
                 crc,
                 bytes,
             } => {
-                self.turns.renew(self.group, monotonic_clock::now());
+                self.permits.renew(self.group, monotonic_clock::now());
                 let taken = self.receiver.chunk(from, transfer, number, crc, bytes);
                 let reply = taken.await;
                 if matches!(reply, Reply::Refused(RefusedRequest::Failed)) {
-                    self.turns.end(self.group);
+                    self.permits.end(self.group);
                 }
                 Ok(reply)
             }
@@ -221,15 +221,15 @@ impl GroupRpcHandler {
         // This transfer may wait for a checkpoint, which would wait for an earlier one that has broken off.
         self.receiver.abort();
         // The leader repeats a transfer soon after this refusal, and reports no failure.
-        let turn = timeout(CAPACITY_WAIT_MAX, self.wait_for_turn()).await;
-        turn.map_err(|_elapsed| RefusedRequest::NoTransfer)?;
+        let permit = timeout(CAPACITY_WAIT_MAX, self.wait_for_permit()).await;
+        permit.map_err(|_elapsed| RefusedRequest::NoTransfer)?;
         let import = self
             .raft
             .with_state_machine(|adapter| Box::pin(ready(adapter.import())))
             .await
             .map_err(|_| RefusedRequest::Failed)?;
         let Some(import) = import else {
-            self.turns.end(self.group);
+            self.permits.end(self.group);
             return Err(RefusedRequest::NoTransfer);
         };
         let import = SnapshotReceiver::begin(import, self.log.journal());
@@ -237,9 +237,9 @@ impl GroupRpcHandler {
     }
 
     /// A member without entries has no state that it would hold twice.
-    async fn wait_for_turn(&self) {
+    async fn wait_for_permit(&self) {
         let take = || {
-            self.turns
+            self.permits
                 .take(self.group, self.log_pool.logs(), monotonic_clock::now())
         };
         let is_delayed = || {
@@ -274,7 +274,7 @@ impl GroupRpcHandler {
             },
         };
         let installed = self.raft.install_full_snapshot(vote, snapshot).await;
-        self.turns.end(self.group);
+        self.permits.end(self.group);
         self.receiver.installed(installed.is_ok());
         match installed {
             Ok(response) => Ok(Reply::Ended {

@@ -148,7 +148,7 @@ pub(crate) fn run(hosts: &[String], args: &Autoscale) -> anyhow::Result<Infallib
     }
     let mut last_error = String::new();
     loop {
-        let error = scaler.turn().err();
+        let error = scaler.step().err();
         let error = error.map_or_else(String::new, |error| format!("{error:#}"));
         // What lasts, such as a missing permission, is said once.
         if !error.is_empty() && error != last_error {
@@ -213,7 +213,7 @@ impl Scaler {
         Ok(status)
     }
 
-    fn turn(&mut self) -> anyhow::Result<()> {
+    fn step(&mut self) -> anyhow::Result<()> {
         let status = self.look()?;
         let now = self.began.elapsed();
         self.note(sample(&status, now, self.starter.brings_a_machine()));

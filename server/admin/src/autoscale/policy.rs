@@ -208,7 +208,7 @@ mod tests {
     }
 
     /// How often the direction changed between growing and shrinking.
-    fn turns(course: &[u32]) -> usize {
+    fn reversals(course: &[u32]) -> usize {
         let steps = course.windows(2).map(|pair| pair[1].cmp(&pair[0]));
         let steps: Vec<_> = steps.filter(|step| step.is_ne()).collect();
         steps.windows(2).filter(|pair| pair[0] != pair[1]).count()
@@ -223,7 +223,7 @@ mod tests {
         let course = simulate(&policy(), 2200, up_and_down);
         assert_eq!(course.iter().max(), Some(&9));
         assert_eq!(course.last(), Some(&1));
-        assert_eq!((changes(&course), turns(&course)), (16, 1));
+        assert_eq!((changes(&course), reversals(&course)), (16, 1));
         // While the load rises by one server in 100 s, the cluster lacks at most a quarter of a server.
         for (second, servers) in (100..900).zip(&course[100..900]) {
             assert!(up_and_down(second) <= f64::from(*servers) * 1e6 + 2.5e5);
@@ -231,14 +231,14 @@ mod tests {
     }
 
     #[test]
-    fn a_day_of_four_hours_with_noise_turns_once() {
+    fn a_day_of_four_hours_with_noise_reverses_once() {
         let day = |second: u64| {
             let phase = second as f64 / 14_400.0 * std::f64::consts::TAU;
             let noise = (second * 7919 % 101) as f64 / 1010.0 - 0.05;
             (5.0 - 4.0 * phase.cos()) * (1.0 + noise) * 1e6
         };
         let course = simulate(&policy(), 14_400, day);
-        assert_eq!(turns(&course), 1, "{} changes", changes(&course));
+        assert_eq!(reversals(&course), 1, "{} changes", changes(&course));
         assert!(*course.iter().max().unwrap() >= 9);
         assert!(*course.last().unwrap() <= 2);
     }
@@ -258,7 +258,7 @@ mod tests {
             };
             let course = simulate(&policy(), 7200, swings);
             assert!(changes(&course) <= 3, "{half_period}: {}", changes(&course));
-            assert_eq!(turns(&course), 0, "{half_period}");
+            assert_eq!(reversals(&course), 0, "{half_period}");
         }
     }
 
@@ -267,7 +267,7 @@ mod tests {
     fn constant_load_settles_on_one_size() {
         for load in 0_u32..=120 {
             let course = simulate(&policy(), 1200, |_| f64::from(load) * 1e5);
-            assert_eq!(turns(&course), 0, "{load}");
+            assert_eq!(reversals(&course), 0, "{load}");
             assert_eq!(changes(&course[900..]), 0, "{load}");
             let needed = load.div_ceil(10);
             assert_eq!(course.last(), Some(&needed.clamp(1, 10)), "{load}");

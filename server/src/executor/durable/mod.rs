@@ -56,7 +56,7 @@ pub use batchkv_journal::{CHECKPOINT_AFTER_BYTES, Durability, SEGMENT_BYTES, Syn
 use batchkv_journal::{Directory, Disk, LogRow};
 use batchkv_protocol::record::{Effect, Record, Update};
 use batchkv_protocol::{AnswerSink, Counters, Found, Key, Operation, Refusal, group_options};
-use batchkv_store::memory_limit::{self, Reservation, Reservations};
+use batchkv_store::memory_limit::{self, PutReservation, PutReservations};
 use batchkv_store::{Evictor, Exportable, KeyLister, Usage, WindowOperation, answer_refused};
 
 pub use self::assignment::StoredAssignment;
@@ -86,7 +86,7 @@ struct DurableShared<E: Exportable, D: Directory> {
     /// Length of the longest key that the engine accepts.
     key_bytes_max: usize,
     max_memory_bytes: Option<u64>,
-    reservations: Reservations,
+    reservations: PutReservations,
     key_locks: KeyLocks,
     log: Log<D>,
     versions: Versions,
@@ -380,7 +380,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
             let writes = WindowSubset::writes(slice::from_ref(one));
             match self
                 .refusal(&one.operation)
-                .map_or_else(|| self.reserve_in_turn(writes), Err)
+                .map_or_else(|| self.reserve_after_others(writes), Err)
             {
                 Err(reason) => answer_refused(one.position, reason, answers, counters),
                 Ok(_memory) => self.apply_runs(writes.window, answers, counters) == 1,
@@ -390,7 +390,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
     }
 
     /// Admits the puts among `writes`, and reserves their memory if it is limited.
-    fn reserve(&self, writes: WindowSubset<'_>) -> Result<Option<Reservation>, Refusal> {
+    fn reserve(&self, writes: WindowSubset<'_>) -> Result<Option<PutReservation>, Refusal> {
         let put_bytes = || memory_limit::put_bytes(writes.map(|placed| placed.operation));
         if self.log.budget.is_exhausted() && put_bytes() > 0 {
             return Err(Refusal::DiskFull);
@@ -409,7 +409,10 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
     }
 
     /// As [`reserve`](Self::reserve), but waits for the windows of other threads. They hold their reservations only while they execute.
-    fn reserve_in_turn(&self, writes: WindowSubset<'_>) -> Result<Option<Reservation>, Refusal> {
+    fn reserve_after_others(
+        &self,
+        writes: WindowSubset<'_>,
+    ) -> Result<Option<PutReservation>, Refusal> {
         loop {
             match self.reserve(writes) {
                 Err(Refusal::Busy) => std::thread::yield_now(),

@@ -13,7 +13,7 @@ use batchkv_journal::{
     RecoveryReport, open,
 };
 use batchkv_protocol::limits::KEY_BYTES_MAX;
-use batchkv_store::memory_limit::Reservations;
+use batchkv_store::memory_limit::PutReservations;
 use batchkv_store::{Exportable, KeyLister};
 
 use super::assignment::{self, StoreOwner};
@@ -208,7 +208,7 @@ pub(super) fn restore<E: Exportable, D: Directory>(
             .map_or(KEY_BYTES_MAX, |files| files.key_bytes_max()),
         engine: Arc::new(engine),
         max_memory_bytes: config.max_memory_bytes,
-        reservations: Reservations::default(),
+        reservations: PutReservations::default(),
         key_locks: KeyLocks::new(),
         eviction: Eviction::new(config.evictor()),
         lister: KeyLister::new(Some(u128::from_le_bytes(id))),

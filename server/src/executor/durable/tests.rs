@@ -140,7 +140,7 @@ pub(super) fn start_on<D: Directory>(
         engine: Arc::new(engine),
         key_bytes_max: 100,
         max_memory_bytes: None,
-        reservations: batchkv_store::memory_limit::Reservations::default(),
+        reservations: batchkv_store::memory_limit::PutReservations::default(),
         key_locks: KeyLocks::new(),
         eviction: Default::default(),
         versions: super::Versions::after(0),

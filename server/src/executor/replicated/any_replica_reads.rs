@@ -10,7 +10,7 @@ use batchkv_protocol::Freshness;
 use batchkv_store::Exportable;
 use tokio::time::timeout;
 
-use super::{PendingReplicated, ProposedGroup, QueueTurn, ReplicatedShared, Resumption};
+use super::{PendingReplicated, ProposedGroup, QueueGuard, ReplicatedShared, Resumption};
 
 /// How long a replica may take to catch up with what the client has seen. Then it refers the client to the leader.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(50);
@@ -22,29 +22,37 @@ pub(super) struct AnyReplica<E: Exportable> {
 }
 
 /// Executes a group of gets on this server's replica, or refuses it.
-pub(super) fn read<E: Exportable>(group: PendingReplicated<E>, turn: QueueTurn<E>, seen: u64) {
-    let shared = &turn.partition.shared;
-    let replica = AnyReplica::of(shared, turn.partition.number);
+pub(super) fn read<E: Exportable>(
+    group: PendingReplicated<E>,
+    queue_guard: QueueGuard<E>,
+    seen: u64,
+) {
+    let shared = &queue_guard.partition.shared;
+    let replica = AnyReplica::of(shared, queue_guard.partition.number);
     let Some(replica) = replica.filter(AnyReplica::may_answer) else {
         return shared.send_away(group);
     };
     if replica.handle.applied() >= seen {
-        return resume(group, turn, replica);
+        return resume(group, queue_guard, replica);
     }
     let runtime = shared.runtime.clone();
     runtime.spawn(async move {
         let applied = timeout(CATCH_UP_TIMEOUT, replica.handle.wait_applied(seen)).await;
         match applied {
-            Ok(Ok(())) if replica.may_answer() => resume(group, turn, replica),
-            _ => turn.partition.shared.send_away(group),
+            Ok(Ok(())) if replica.may_answer() => resume(group, queue_guard, replica),
+            _ => queue_guard.partition.shared.send_away(group),
         }
     });
 }
 
-fn resume<E: Exportable>(group: PendingReplicated<E>, turn: QueueTurn<E>, replica: AnyReplica<E>) {
+fn resume<E: Exportable>(
+    group: PendingReplicated<E>,
+    queue_guard: QueueGuard<E>,
+    replica: AnyReplica<E>,
+) {
     let versions = group.group().options().versions;
     group.resume(Resumption {
-        _turn: turn,
+        _queue_guard: queue_guard,
         versions,
         replica: replica.watch.clone(),
         any: Some(replica),

@@ -15,7 +15,7 @@ pub(crate) enum GroupKind {
     Write,
 }
 
-/// One partition's groups, by connection. `G` is a group that waits for its turn.
+/// One partition's groups, by connection. `G` is a group that waits for earlier ones.
 #[derive(Debug)]
 pub(crate) struct ConnectionOrder<G>(HashMap<u64, ConnectionQueue<G>>);
 
@@ -50,7 +50,7 @@ impl<G> ConnectionOrder<G> {
         None
     }
 
-    /// Ends a group's turn: it was executed, or never will be. Returns the groups that may start now, in their order.
+    /// Removes a group from its queue: it was executed, or never will be. Returns the groups that may start now, in their order.
     pub(crate) fn leave(&mut self, connection: u64) -> Vec<(GroupKind, G)> {
         let Some(lane) = self.0.get_mut(&connection) else {
             return Vec::new();

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
 use batchkv_protocol::{Operation, Refusal};
-use batchkv_store::memory_limit::{self, Reservation};
+use batchkv_store::memory_limit::{self, PutReservation};
 use batchkv_store::{Evictor, Exportable, Sweep};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -50,7 +50,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         &self,
         partition: u32,
         operations: impl Fn() -> I,
-    ) -> Result<Option<Reservation>, Refusal> {
+    ) -> Result<Option<PutReservation>, Refusal> {
         let (admitted, eviction) = (
             self.member_memory.admit(partition, operations()),
             &self.eviction,

@@ -1,6 +1,7 @@
 //! The memory for the long values with which a group that writes is answered.
 //!
-//! Such an answer cannot be withheld and produced again, as that of a read can. So its request waits for a turn before it is proposed.
+//! Such an answer cannot be withheld and produced again, as that of a read can.
+//! So its request waits for a reservation before it is proposed.
 //! Afterwards each replica remembers the answer for a resend, until the client's next write or a release by the leader.
 
 use std::sync::Arc;

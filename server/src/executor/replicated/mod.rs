@@ -95,7 +95,7 @@ struct ReplicatedShared<E: Exportable> {
     eviction: LeaderEviction,
     poller: ReadPoller,
     disks: Arc<MemberDisks>,
-    /// The runtime for waiting tasks. A [`QueueTurn`] may end on a thread without a runtime.
+    /// The runtime for waiting tasks. A [`QueueGuard`] may end on a thread without a runtime.
     runtime: Handle,
 }
 
@@ -111,15 +111,15 @@ struct ReplicatedPartition<E: Exportable> {
     reads: Arc<ReadIndexQueue<E>>,
 }
 
-/// A group's turn in its connection's queue. When it is dropped, the next groups continue.
-pub(crate) struct QueueTurn<E: Exportable> {
+/// Holds a group's place in its connection's queue. When it is dropped, the next groups continue.
+pub(crate) struct QueueGuard<E: Exportable> {
     partition: Arc<ReplicatedPartition<E>>,
     connection: u64,
 }
 
 /// The data with which a group is executed after it has waited for its read index.
 pub struct Resumption<E: Exportable> {
-    _turn: QueueTurn<E>,
+    _queue_guard: QueueGuard<E>,
     /// Whether answers contain the values' versions.
     versions: bool,
     /// The replica that is read.
@@ -402,7 +402,7 @@ impl<E: Exportable> ReplicatedPartition<E> {
         self.order.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a new group to its connection's queue, and starts it if it is its turn. It runs on the connection's thread.
+    /// Adds a new group to its connection's queue, and starts it if it need not wait for earlier ones. It runs on the connection's thread.
     fn enter(self: Arc<Self>, group: PendingReplicated<E>) {
         let kind = match writes(&group.group()) {
             true => GroupKind::Write,
@@ -418,15 +418,15 @@ impl<E: Exportable> ReplicatedPartition<E> {
 
     /// Starts a group. A read waits for its read index in `runtime`.
     fn dispatch(self: &Arc<Self>, kind: GroupKind, group: PendingReplicated<E>, runtime: &Handle) {
-        let turn = QueueTurn {
+        let queue_guard = QueueGuard {
             partition: Arc::clone(self),
             connection: group.connection(),
         };
         match kind {
-            GroupKind::Write => writes::propose(group, turn),
+            GroupKind::Write => writes::propose(group, queue_guard),
             GroupKind::Read => match group.group().options().any {
-                Some(seen) => any_replica_reads::read(group, turn, seen),
-                None => self.reads.push(group, turn, runtime),
+                Some(seen) => any_replica_reads::read(group, queue_guard, seen),
+                None => self.reads.push(group, queue_guard, runtime),
             },
         }
     }
@@ -452,7 +452,7 @@ fn writes(group: &Group<'_>) -> bool {
     group.options().opens || group.writes()
 }
 
-impl<E: Exportable> Drop for QueueTurn<E> {
+impl<E: Exportable> Drop for QueueGuard<E> {
     fn drop(&mut self) {
         let next = self.partition.order().leave(self.connection);
         for (kind, group) in next {

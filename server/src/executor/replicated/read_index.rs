@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::expiry::UpkeepError;
-use super::{PendingReplicated, ProposedGroup, QueueTurn, ReplicatedShared, Resumption};
+use super::{PendingReplicated, ProposedGroup, QueueGuard, ReplicatedShared, Resumption};
 
 /// How long a leader may take to be confirmed before its reads are refused: the length of an election.
 const POINT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ pub(super) struct ReadIndexQueue<E: Exportable> {
     waiting: Mutex<HashMap<u64, Vec<WaitingRead<E>>>>,
 }
 
-type WaitingRead<E> = (PendingReplicated<E>, QueueTurn<E>);
+type WaitingRead<E> = (PendingReplicated<E>, QueueGuard<E>);
 
 /// The task of one connection. If it is dropped with its runtime, the waiting reads end with it.
 struct ReadTask<E: Exportable> {
@@ -71,7 +71,7 @@ impl<E: Exportable> ReadTask<E> {
 impl<E: Exportable> Drop for ReadTask<E> {
     fn drop(&mut self) {
         if self.has_entry {
-            // Their turns may start further reads, so they are dropped outside the lock.
+            // Their guards may start further reads, so they are dropped outside the lock.
             let abandoned = self.queue.waiting().remove(&self.connection);
             drop(abandoned);
         }
@@ -96,13 +96,13 @@ impl<E: Exportable> ReadIndexQueue<E> {
     pub(super) fn push(
         self: &Arc<Self>,
         group: PendingReplicated<E>,
-        turn: QueueTurn<E>,
+        queue_guard: QueueGuard<E>,
         runtime: &Handle,
     ) {
-        let connection = turn.connection;
+        let connection = queue_guard.connection;
         match self.waiting().entry(connection) {
-            Entry::Occupied(entry) => return entry.into_mut().push((group, turn)),
-            Entry::Vacant(entry) => entry.insert(vec![(group, turn)]),
+            Entry::Occupied(entry) => return entry.into_mut().push((group, queue_guard)),
+            Entry::Vacant(entry) => entry.insert(vec![(group, queue_guard)]),
         };
         let task = ReadTask {
             queue: Arc::clone(self),
@@ -126,7 +126,7 @@ impl<E: Exportable> ReadIndexQueue<E> {
             error.log("a read of expired records");
             is_time_committed = false;
         }
-        for (group, turn) in groups {
+        for (group, queue_guard) in groups {
             // A group of an earlier epoch may follow writes of its connection that were refused.
             match &led {
                 Some((_, replica)) if !is_time_committed && self.needs_time(replica, &group) => {
@@ -135,7 +135,7 @@ impl<E: Exportable> ReadIndexQueue<E> {
                 Some((epoch, replica)) if *epoch == group.group().header.epoch => {
                     let versions = group.group().options().versions;
                     group.resume(Resumption {
-                        _turn: turn,
+                        _queue_guard: queue_guard,
                         versions,
                         replica: replica.clone(),
                         any: None,

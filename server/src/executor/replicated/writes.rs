@@ -16,12 +16,12 @@ use batchkv_protocol::group_options::{ANY_VERSION, Ack, GroupOptions, RESTORED};
 use batchkv_protocol::{Answer, AnswerBuffer, Counters, Freshness, Operation, Position, Refusal};
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::memory_limit::Reservation;
+use batchkv_store::memory_limit::PutReservation;
 use batchkv_store::{Exportable, WindowOperation};
 use tokio::time::{Instant, timeout};
 
 use super::any_replica_reads::AnyReplica;
-use super::{PendingReplicated, QueueTurn, ReplicatedPartition};
+use super::{PendingReplicated, QueueGuard, ReplicatedPartition};
 
 /// How long a group that all voters must store waits for the last of them: longer than clients wait.
 const HOLDERS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -44,8 +44,8 @@ pub struct ProposedGroup<E: Exportable> {
     /// Set when the group was acknowledged before it is applied.
     early: Option<EarlyAck<E>>,
     /// The memory of its puts, until they are applied.
-    memory: Option<Reservation>,
-    turn: QueueTurn<E>,
+    memory: Option<PutReservation>,
+    queue_guard: QueueGuard<E>,
 }
 
 /// Counts a group among those that are acknowledged and not applied yet, until it is dropped.
@@ -65,16 +65,16 @@ impl<E: Exportable> Drop for EarlyAck<E> {
 }
 
 /// Proposes a group's writes. The group is answered when they are applied.
-pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: QueueTurn<E>) {
-    let (shared, epoch) = (&turn.partition.shared, group.group().header.epoch);
-    let present = shared.groups.with(turn.partition.number, |running| {
+pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, queue_guard: QueueGuard<E>) {
+    let (shared, epoch) = (&queue_guard.partition.shared, group.group().header.epoch);
+    let present = shared.groups.with(queue_guard.partition.number, |running| {
         let is_present = running.incarnation == ownership::incarnation(epoch);
         is_present.then(|| running.handle.clone())
     });
     let Some(handle) = present.flatten() else {
         return shared.send_away(group);
     };
-    let number = turn.partition.number;
+    let number = queue_guard.partition.number;
     let operations = || group.group().operations();
     let memory = match shared.admit(number, operations) {
         Ok(memory) => memory,
@@ -125,7 +125,7 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, turn: Queu
         is_acked_by_leader,
         early: None,
         memory,
-        turn,
+        queue_guard,
     };
     // The group is answered through [`ProposedGroup`], so the result is not needed here.
     drop(handle.propose_in(ownership::term(epoch), bytes.into(), Some(writing)));
@@ -222,11 +222,14 @@ impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
             return;
         }
         let freshness = self.options.any.and_then(|_| {
-            let replica = AnyReplica::of(&self.turn.partition.shared, self.turn.partition.number);
+            let replica = AnyReplica::of(
+                &self.queue_guard.partition.shared,
+                self.queue_guard.partition.number,
+            );
             replica.map(|replica| replica.freshness())
         });
         if let Some(group) = self.group.take() {
-            self.early = Some(EarlyAck::new(&self.turn.partition));
+            self.early = Some(EarlyAck::new(&self.queue_guard.partition));
             group.fresh(freshness).store_all();
         }
     }
@@ -234,7 +237,7 @@ impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
     fn applied(mut self, answer: Applied, place: AppliedPosition) {
         // Before the answer leaves, so that the client's next put finds this memory counted only once.
         self.memory = None;
-        self.turn.partition.release_outcomes_after(&answer);
+        self.queue_guard.partition.release_outcomes_after(&answer);
         let Some(group) = &self.group else {
             return;
         };
@@ -254,7 +257,7 @@ impl<E: Exportable> state_machines::ProposalContext for ProposedGroup<E> {
         let answer = match error {
             ProposeError::NotLeader { .. } | ProposeError::Stopped => {
                 if let Some(group) = self.group {
-                    self.turn.partition.shared.send_away(group);
+                    self.queue_guard.partition.shared.send_away(group);
                 }
                 return;
             }
@@ -288,7 +291,7 @@ impl<E: Exportable> ProposedGroup<E> {
         if self.options.ack != Ack::All {
             return group.answer(answers, counters);
         }
-        let ReplicatedPartition { shared, number, .. } = &*self.turn.partition;
+        let ReplicatedPartition { shared, number, .. } = &*self.queue_guard.partition;
         let held = held_by_all(shared.groups.of(*number), index);
         shared.runtime.spawn(async move {
             let mut held = std::pin::pin!(held);
@@ -331,7 +334,7 @@ impl<E: Exportable> ProposedGroup<E> {
         };
         let placed = (0..).zip(group.operations()).map(place);
         let reader = self
-            .turn
+            .queue_guard
             .partition
             .shared
             .reader(group.header.partition, applied.time);

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use crate::budget::answer_limit::AnswerLimit;
 use crate::budget::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::budget::connection_limit::TooManyConnections;
-use crate::budget::turns::SHORT_BYTES_MAX;
+use crate::budget::reservations::SHORT_BYTES_MAX;
 use crate::native::open_requests::FinishedRequest;
 use crate::native::protocol_error::write_error;
 use crate::native::session::{Progress, Session, WindowBuffer};
@@ -59,10 +59,10 @@ pub(crate) trait Protocol<X: DynExecutor + ?Sized>: Sized {
         bytes: usize,
     ) -> Progress;
 
-    /// The length for which the next request in `input` needs a turn, as far as it is known; 0 if it must not wait for one.
+    /// The length for which the next request in `input` needs a reservation, as far as it is known; 0 if it must not wait for one.
     fn request_bytes(&self, input: &Self::Input) -> usize;
 
-    /// Tells the session the length that the request's turn covers, for the next call of [`advance`](Self::advance).
+    /// Tells the session the length that the request's reservation covers, for the next call of [`advance`](Self::advance).
     fn limit_request(&mut self, _bytes_max: usize) {}
 
     /// Bounds each answer of the next call of [`advance`](Self::advance).
@@ -188,7 +188,7 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
         executor.advance_native(self, scratch, input, out, bytes)
     }
 
-    /// A member forwards requests that already have a turn, and a peer without a hello may send only little.
+    /// A member forwards requests that already have a reservation, and a peer without a hello may send only little.
     fn request_bytes(&self, input: &ReceiveBuffer) -> usize {
         if !self.is_greeted() || self.is_member_or_operator() {
             return 0;
@@ -205,7 +205,7 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
         };
     }
 
-    /// A session with many pending bytes never waits for a turn. During a wait, those bytes would be exempt from their bound.
+    /// A session with many pending bytes never waits for a reservation. During a wait, those bytes would be exempt from their bound.
     fn limit_answers(&mut self, bytes_max: usize) {
         let may_wait =
             || self.pending_bytes() <= SHORT_BYTES_MAX as u64 && !self.is_member_or_operator();

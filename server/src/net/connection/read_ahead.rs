@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::protocol::Protocol;
-use super::turn_taking::stall_limit;
+use super::reservations::stall_limit;
 use super::{Connection, ConnectionEnd};
 use crate::budget::Budget;
 use crate::net::dyn_executor::DynExecutor;

@@ -6,7 +6,7 @@ use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
 use tokio::sync::watch;
 
 use super::protocol::Protocol;
-use super::turn_taking::stall_limit;
+use super::reservations::stall_limit;
 use super::wakeups::Wakeup;
 use super::{Connection, ConnectionEnd};
 use crate::budget::buffers::InputBuffer;
@@ -42,7 +42,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         notified: impl Future<Output = ()>,
     ) -> Result<(), ConnectionEnd> {
         if let Some(bytes) = self.prepare_input()? {
-            return self.await_request_turn(bytes, notified).await;
+            return self.await_request_reservation(bytes, notified).await;
         }
         // A peer that always sends more must not delay the stop.
         if self.context.is_stopping() {
@@ -145,7 +145,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         if received == 0 {
             return Err(ConnectionEnd::PeerClosed);
         }
-        self.end_request_turn();
+        self.end_request_reservation();
         self.read_at = Instant::now();
         self.quiet_since = self.read_at;
         self.session.read_at(self.read_at);

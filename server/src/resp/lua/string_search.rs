@@ -153,7 +153,7 @@ impl Searches {
         Ok(has_ended)
     }
 
-    /// One turn of `gmatch`: the offset for the next turn and the captures, or nil.
+    /// One iteration of `gmatch`: the offset for the next iteration and the captures, or nil.
     fn next_match(
         &self,
         lua: &Lua,

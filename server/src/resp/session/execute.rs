@@ -291,7 +291,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
     ) {
         let rights = self.client.peer.rights();
         let caller = Caller::new(rights, self.client.is_resp3, &self.counted.0);
-        // The turn of a long command also covers the values that its jobs read and write.
+        // The reservation of a long command also covers the values that its jobs read and write.
         caller.allow_bytes((SHORT_BYTES_MAX + self.queued_bytes).min(self.answer_limit.bytes_max));
         let queues = Arc::clone(&self.server.queues);
         let store = self.store();

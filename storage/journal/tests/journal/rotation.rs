@@ -39,14 +39,14 @@ fn rotate(disk: &Faulty, store: &mut Store) -> Result<(), JournalFault> {
 #[test]
 fn what_is_written_while_the_next_segment_begins_is_there_after_it() {
     for loses_power in [true, false] {
-        let mut turns = 0;
+        let mut rotations = 0;
         // Stops the machine at each call in turn. There are fewer calls than this limit.
         for call in 1..2000 {
             let disk = Faulty::new(call);
             let mut store = Store::start(&disk, 0, 0).expect("a new store");
             disk.plan(call, Trouble::Crash);
             let is_over = rotate(&disk, &mut store).is_ok();
-            turns += usize::from(store.journal.segments() > 1);
+            rotations += usize::from(store.journal.segments() > 1);
             let acknowledged = match loses_power {
                 true => store.acknowledged,
                 // Written records survive the end of the process.
@@ -63,6 +63,6 @@ fn what_is_written_while_the_next_segment_begins_is_there_after_it() {
             }
             assert!(call < 1999, "it never ends");
         }
-        assert!(turns > 100, "{turns}");
+        assert!(rotations > 100, "{rotations}");
     }
 }

@@ -48,7 +48,7 @@ impl PartitionGroup for Request {
             },
             bytes_max: cluster.group_bytes(steps.len()),
             deadline: self.deadline(),
-            turn: self.inflight.link,
+            connection_index: self.inflight.link,
         }
     }
 

@@ -5,7 +5,7 @@ use proptest::prelude::{Just, Strategy, any, prop_oneof};
 #[derive(Debug, Clone)]
 pub(crate) enum Event {
     /// A server reconciles, and executes the selected actions.
-    Turn(usize, u64),
+    Reconcile(usize, u64),
     /// A server's heartbeat reaches the selected servers.
     Beat(usize, u64),
     /// The selected servers receive the current directory.
@@ -27,7 +27,7 @@ pub(crate) enum Event {
 
 pub(crate) fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
-        20 => (any::<usize>(), any::<u64>()).prop_map(|(at, done)| Event::Turn(at, done)),
+        20 => (any::<usize>(), any::<u64>()).prop_map(|(at, done)| Event::Reconcile(at, done)),
         20 => (any::<usize>(), any::<u64>()).prop_map(|(from, to)| Event::Beat(from, to)),
         10 => any::<u64>().prop_map(Event::Learn),
         8 => Just(Event::CatchUp),

@@ -95,7 +95,7 @@ impl TestCluster {
     fn event(&mut self, event: &Event) {
         let pick = |at: usize| *self.alive.keys().nth(at % self.alive.len()).unwrap();
         match *event {
-            Event::Turn(at, done) => {
+            Event::Reconcile(at, done) => {
                 self.reconcile(pick(at), done);
             }
             Event::Beat(from, to) => self.heartbeat(pick(from), to),
@@ -383,8 +383,8 @@ impl TestCluster {
             self.heartbeat_all();
             let mut is_busy =
                 |id: &&u64| self.alive.contains_key(id) && self.reconcile(**id, u64::MAX);
-            let turns = ids.iter().filter(|id| is_busy(id)).count();
-            if turns == 0 && self.is_calm() {
+            let busy_servers = ids.iter().filter(|id| is_busy(id)).count();
+            if busy_servers == 0 && self.is_calm() {
                 self.is_settling = false;
                 return self.check_settled();
             }

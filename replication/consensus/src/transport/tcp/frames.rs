@@ -41,7 +41,7 @@ pub(crate) enum FrameError {
 pub(crate) struct Outbox {
     lanes: [LaneQueue; 3],
     /// The next lane among those that are not urgent.
-    turn: usize,
+    lane_offset: usize,
 }
 
 #[derive(Debug, Default)]
@@ -100,8 +100,10 @@ impl Outbox {
         if filled(&0) {
             return Some(0);
         }
-        self.turn = 1 - self.turn;
-        [1 + self.turn, 2 - self.turn].into_iter().find(filled)
+        self.lane_offset = 1 - self.lane_offset;
+        [1 + self.lane_offset, 2 - self.lane_offset]
+            .into_iter()
+            .find(filled)
     }
 }
 

@@ -24,9 +24,9 @@ use super::{Peer, SOCKET_UNSENT_BYTES, STALL_MAX, TcpConfig};
 use crate::limits::FRAME_BYTES;
 use crate::transport::race::first_to_succeed;
 
-/// How often the other ready tasks of the thread run before waiting messages are sent. The first turn processes received
-/// messages, and the second answers them. More turns cost more than they save.
-const TURNS: u32 = 2;
+/// How often the other ready tasks of the thread run before waiting messages are sent. The first pass processes received
+/// messages, and the second answers them. More passes cost more than they save.
+const YIELDS: u32 = 2;
 
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
@@ -239,7 +239,7 @@ impl PeerConnection {
             if !newest || peer.outbox.borrow().is_empty() {
                 woken.await;
                 // Other ready tasks may have messages for the same peer. Sending them together saves a system call for each.
-                for _ in 0..TURNS {
+                for _ in 0..YIELDS {
                     yield_now().await;
                 }
                 continue;

@@ -1,9 +1,9 @@
-//! Long requests and answers take turns in the connections' [budget](crate::budget), so that none of them exceeds it.
+//! Long requests and answers reserve memory in the connections' [budget](crate::budget), so that none of them exceeds it.
 //!
 //! 1. A connection reserves the memory of a long request before it reads the request, and that of a long answer before it is produced.
 //!    Short ones never wait.
-//! 2. Turns are granted in order while the budget has free memory.
-//!    A queue that has no turn outstanding always gets one, so all make progress.
+//! 2. Reservations are granted in order while the budget has free memory.
+//!    A queue that has no reservation outstanding always gets one, so all make progress.
 //! 3. Values of medium length have their own queue and more of the budget. So peers that stall in the longest values do not delay them.
 //!    New connections have a third queue and still more of the budget, so they wait for no long value.
 //! 4. While others wait, a peer that stalls in a long request or answer is closed after [`STALL_TIME_MAX`].
@@ -30,24 +30,24 @@ const WAITERS_POLL_TIME: Duration = Duration::from_millis(100);
 
 const _: () = assert!(REQUEST_FRAME_BYTES < SHORT_BYTES_MAX);
 
-/// One queue for each [`TurnKind`].
+/// One queue for each [`ReservationKind`].
 #[derive(Debug)]
-pub(crate) struct TurnQueues {
-    new_connections: TurnQueue,
-    medium: TurnQueue,
-    long: TurnQueue,
+pub(crate) struct ReservationQueues {
+    new_connections: ReservationQueue,
+    medium: ReservationQueue,
+    long: ReservationQueue,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TurnKind {
+pub(super) enum ReservationKind {
     NewConnection,
     Medium,
     Long,
 }
 
 #[derive(Debug)]
-struct TurnQueue {
-    /// Turns are granted while the budget has at most this many bytes in use.
+struct ReservationQueue {
+    /// Reservations are granted while the budget has at most this many bytes in use.
     bytes_max: u64,
     /// The holder of its only permit is the first in the queue.
     order: Semaphore,
@@ -57,17 +57,17 @@ struct TurnQueue {
 
 /// Memory that is reserved until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Turn {
+pub(crate) struct BufferReservation {
     charge: Charge,
-    kind: TurnKind,
+    kind: ReservationKind,
 }
 
 /// Counts a connection as waiting until this is dropped.
-struct Waiter<'a>(&'a TurnQueue);
+struct Waiter<'a>(&'a ReservationQueue);
 
-impl TurnQueues {
+impl ReservationQueues {
     pub(crate) fn new(budget_bytes: u64) -> Self {
-        let queue = |eighths| TurnQueue {
+        let queue = |eighths| ReservationQueue {
             bytes_max: budget_bytes / 8 * eighths,
             order: Semaphore::new(1),
             waiting: AtomicUsize::new(0),
@@ -80,11 +80,11 @@ impl TurnQueues {
         }
     }
 
-    fn get(&self, kind: TurnKind) -> &TurnQueue {
+    fn get(&self, kind: ReservationKind) -> &ReservationQueue {
         match kind {
-            TurnKind::NewConnection => &self.new_connections,
-            TurnKind::Medium => &self.medium,
-            TurnKind::Long => &self.long,
+            ReservationKind::NewConnection => &self.new_connections,
+            ReservationKind::Medium => &self.medium,
+            ReservationKind::Long => &self.long,
         }
     }
 
@@ -94,7 +94,7 @@ impl TurnQueues {
     }
 }
 
-impl TurnKind {
+impl ReservationKind {
     pub(super) fn of_value(bytes: usize) -> Self {
         if bytes > MEDIUM_BYTES_MAX {
             Self::Long
@@ -105,40 +105,44 @@ impl TurnKind {
 }
 
 impl Budget {
-    /// The longest answer that a connection may produce now, with this turn or without one. Nothing is reserved for it.
+    /// The longest answer that a connection may produce now, with this reservation or without one. The call reserves nothing.
     #[inline]
-    pub(crate) fn answer_bytes_max(&self, turn: Option<&Turn>) -> usize {
-        let long = &self.turns.long;
+    pub(crate) fn answer_bytes_max(&self, reservation: Option<&BufferReservation>) -> usize {
+        let long = &self.reservations.long;
         let has_free_memory = self.used_bytes() + FRAME_BYTES_MAX as u64 <= long.bytes_max;
         if has_free_memory && long.waiting.load(Relaxed) == 0 {
             return usize::MAX;
         }
-        Turn::answer_bytes_max(turn)
+        BufferReservation::answer_bytes_max(reservation)
     }
 
-    /// Waits for the turn of a request of `bytes`. A caller with a medium turn may ask only for a long one.
-    pub(crate) async fn request_turn(self: &Arc<Self>, bytes: usize) -> Turn {
-        self.turn(REQUEST_COPIES * bytes, TurnKind::of_value(bytes))
+    /// Reserves memory for a request of `bytes`. A caller with a medium reservation may ask only for a long one.
+    pub(crate) async fn reserve_request(self: &Arc<Self>, bytes: usize) -> BufferReservation {
+        self.reserve(REQUEST_COPIES * bytes, ReservationKind::of_value(bytes))
             .await
     }
 
-    /// Waits for the turn of an answer of `bytes`. A caller that `has_turn` waits in the long queue, whose holders never wait again.
-    pub(crate) async fn answer_turn(self: &Arc<Self>, bytes: usize, has_turn: bool) -> Turn {
-        let kind = if has_turn {
-            TurnKind::Long
+    /// Reserves memory for an answer of `bytes`. A caller that `has_reservation` waits in the long queue, whose holders never wait again.
+    pub(crate) async fn reserve_answer(
+        self: &Arc<Self>,
+        bytes: usize,
+        has_reservation: bool,
+    ) -> BufferReservation {
+        let kind = if has_reservation {
+            ReservationKind::Long
         } else {
-            TurnKind::of_value(bytes)
+            ReservationKind::of_value(bytes)
         };
-        self.turn(bytes, kind).await
+        self.reserve(bytes, kind).await
     }
 
     /// Waits until the budget has `bytes` for a handshake, or for the buffers of a new connection.
-    pub(crate) async fn connection_turn(self: &Arc<Self>, bytes: usize) -> Turn {
-        self.turn(bytes, TurnKind::NewConnection).await
+    pub(crate) async fn reserve_connection(self: &Arc<Self>, bytes: usize) -> BufferReservation {
+        self.reserve(bytes, ReservationKind::NewConnection).await
     }
 
-    async fn turn(self: &Arc<Self>, bytes: usize, kind: TurnKind) -> Turn {
-        let queue = self.turns.get(kind);
+    async fn reserve(self: &Arc<Self>, bytes: usize, kind: ReservationKind) -> BufferReservation {
+        let queue = self.reservations.get(kind);
         let mut _first = None;
         if self.must_wait(bytes, kind) {
             let _waiter = Waiter::new(queue);
@@ -148,20 +152,20 @@ impl Budget {
             }
         }
         queue.outstanding.fetch_add(1, Relaxed);
-        let mut turn = Turn {
+        let mut reservation = BufferReservation {
             charge: self.charge(),
             kind,
         };
-        turn.resize(bytes);
-        turn
+        reservation.resize(bytes);
+        reservation
     }
 
-    pub(super) fn must_wait(&self, bytes: usize, kind: TurnKind) -> bool {
-        let queue = self.turns.get(kind);
+    pub(super) fn must_wait(&self, bytes: usize, kind: ReservationKind) -> bool {
+        let queue = self.reservations.get(kind);
         queue.waiting.load(Relaxed) > 0 || !self.may_begin(bytes, queue)
     }
 
-    fn may_begin(&self, bytes: usize, queue: &TurnQueue) -> bool {
+    fn may_begin(&self, bytes: usize, queue: &ReservationQueue) -> bool {
         let fits = self.used_bytes() + bytes as u64 <= queue.bytes_max;
         fits || queue.outstanding.load(Relaxed) == 0
     }
@@ -169,45 +173,45 @@ impl Budget {
     /// Call it when a peer stalls. It is ready when that peer must be closed, to free its memory.
     pub(crate) async fn stall_limit(&self) {
         sleep(STALL_TIME_MAX).await;
-        while !self.turns.have_waiters() {
+        while !self.reservations.have_waiters() {
             sleep(WAITERS_POLL_TIME).await;
         }
     }
 }
 
-impl Turn {
-    /// The longest answer that needs no further turn.
-    pub(crate) fn answer_bytes_max(turn: Option<&Self>) -> usize {
-        match turn {
-            Some(turn) if turn.is_long() => usize::MAX,
-            Some(turn) => turn.bytes().max(SHORT_BYTES_MAX),
+impl BufferReservation {
+    /// The longest answer that needs no further reservation.
+    pub(crate) fn answer_bytes_max(reservation: Option<&Self>) -> usize {
+        match reservation {
+            Some(reservation) if reservation.is_long() => usize::MAX,
+            Some(reservation) => reservation.bytes().max(SHORT_BYTES_MAX),
             None => SHORT_BYTES_MAX,
         }
     }
 
     pub(crate) fn is_long(&self) -> bool {
-        self.kind == TurnKind::Long
+        self.kind == ReservationKind::Long
     }
 
     pub(crate) fn bytes(&self) -> usize {
         self.charge.bytes()
     }
 
-    /// Changes the reserved memory. A turn may exceed the budget.
+    /// Changes the reserved memory. A reservation may exceed the budget.
     pub(crate) fn resize(&mut self, bytes: usize) {
         self.charge.set(bytes);
     }
 }
 
-impl Drop for Turn {
+impl Drop for BufferReservation {
     fn drop(&mut self) {
-        let queue = self.charge.budget.turns.get(self.kind);
+        let queue = self.charge.budget.reservations.get(self.kind);
         queue.outstanding.fetch_sub(1, Relaxed);
     }
 }
 
 impl<'a> Waiter<'a> {
-    fn new(queue: &'a TurnQueue) -> Self {
+    fn new(queue: &'a ReservationQueue) -> Self {
         queue.waiting.fetch_add(1, Relaxed);
         Self(queue)
     }
@@ -231,67 +235,71 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
     const MOMENT: Duration = Duration::from_millis(20);
 
-    /// A budget of 8 MiB whose long turns are all taken.
-    async fn busy_budget() -> (Arc<Budget>, Vec<Turn>) {
+    /// A budget of 8 MiB whose long reservations are all taken.
+    async fn busy_budget() -> (Arc<Budget>, Vec<BufferReservation>) {
         let budget = Arc::new(Budget::new(8 * MIB as u64));
-        let mut turns = Vec::new();
-        while let Ok(turn) = timeout(MOMENT, budget.answer_turn(MIB, false)).await {
-            turns.push(turn);
+        let mut reservations = Vec::new();
+        while let Ok(reservation) = timeout(MOMENT, budget.reserve_answer(MIB, false)).await {
+            reservations.push(reservation);
         }
-        (budget, turns)
+        (budget, reservations)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn long_turns_take_half_of_the_budget_and_leave_memory_for_medium_ones() {
-        let (budget, turns) = busy_budget().await;
-        assert_eq!(turns.len(), 4);
+    async fn long_reservations_take_half_of_the_budget_and_leave_memory_for_medium_ones() {
+        let (budget, reservations) = busy_budget().await;
+        assert_eq!(reservations.len(), 4);
         assert_eq!(budget.answer_bytes_max(None), SHORT_BYTES_MAX);
-        assert_eq!(budget.answer_bytes_max(turns.first()), usize::MAX);
-        let _first = budget.request_turn(100_000).await;
-        assert!(timeout(MOMENT, budget.request_turn(100_000)).await.is_ok());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_new_connection_does_not_wait_for_values() {
-        let (budget, mut turns) = busy_budget().await;
-        while let Ok(turn) = timeout(MOMENT, budget.request_turn(30_000)).await {
-            turns.push(turn);
-        }
-        let _first = budget.connection_turn(100_000).await;
+        assert_eq!(budget.answer_bytes_max(reservations.first()), usize::MAX);
+        let _first = budget.reserve_request(100_000).await;
         assert!(
-            timeout(MOMENT, budget.connection_turn(100_000))
+            timeout(MOMENT, budget.reserve_request(100_000))
                 .await
                 .is_ok()
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn turns_are_granted_in_order() {
-        let (budget, mut turns) = busy_budget().await;
-        let mut earlier = pin!(budget.request_turn(MIB));
+    async fn a_new_connection_does_not_wait_for_values() {
+        let (budget, mut reservations) = busy_budget().await;
+        while let Ok(reservation) = timeout(MOMENT, budget.reserve_request(30_000)).await {
+            reservations.push(reservation);
+        }
+        let _first = budget.reserve_connection(100_000).await;
+        assert!(
+            timeout(MOMENT, budget.reserve_connection(100_000))
+                .await
+                .is_ok()
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reservations_are_granted_in_order() {
+        let (budget, mut reservations) = busy_budget().await;
+        let mut earlier = pin!(budget.reserve_request(MIB));
         assert!(timeout(MOMENT, &mut earlier).await.is_err());
-        turns.truncate(2);
-        let later = budget.answer_turn(MIB, false);
+        reservations.truncate(2);
+        let later = budget.reserve_answer(MIB, false);
         assert!(timeout(MOMENT, later).await.is_err());
-        turns.truncate(1);
+        reservations.truncate(1);
         assert!(timeout(MOMENT, earlier).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_budget_that_other_memory_fills_grants_one_turn_at_a_time() {
+    async fn a_budget_that_other_memory_fills_grants_one_reservation_at_a_time() {
         let budget = Arc::new(Budget::new(MIB as u64));
         let mut idle_connections = budget.charge();
         idle_connections.set(MIB);
-        let first = budget.request_turn(MIB).await;
-        assert!(timeout(MOMENT, budget.request_turn(MIB)).await.is_err());
+        let first = budget.reserve_request(MIB).await;
+        assert!(timeout(MOMENT, budget.reserve_request(MIB)).await.is_err());
         drop(first);
-        assert!(timeout(MOMENT, budget.request_turn(MIB)).await.is_ok());
+        assert!(timeout(MOMENT, budget.reserve_request(MIB)).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_peer_may_pause_for_20_s_while_another_one_waits() {
-        let (budget, _turns) = busy_budget().await;
-        let mut waiter = pin!(budget.request_turn(MIB));
+        let (budget, _reservations) = busy_budget().await;
+        let mut waiter = pin!(budget.reserve_request(MIB));
         assert!(timeout(MOMENT, &mut waiter).await.is_err());
         let began = Instant::now();
         budget.stall_limit().await;
@@ -299,13 +307,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stalled_peer_keeps_its_turn_until_another_one_waits() {
-        let (budget, _turns) = busy_budget().await;
+    async fn a_stalled_peer_keeps_its_reservation_until_another_one_waits() {
+        let (budget, _reservations) = busy_budget().await;
         let mut limit = pin!(budget.stall_limit());
         assert!(timeout(HOUR, &mut limit).await.is_err());
         tokio::select! {
             () = limit => {}
-            _ = budget.request_turn(MIB) => panic!("the budget is exhausted"),
+            _ = budget.reserve_request(MIB) => panic!("the budget is exhausted"),
         }
     }
 }

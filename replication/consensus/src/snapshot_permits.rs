@@ -6,21 +6,21 @@ use std::time::Duration;
 
 /// One group in this many may receive a snapshot, and at least one.
 const GROUPS_PART: usize = 16;
-/// A transfer loses its turn when its sender is silent for this long, so that a dead leader delays no other group for long.
+/// A transfer loses its permit when its sender is silent for this long, so that a dead leader delays no other group for long.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
-/// The groups that have a turn, each with the time of its last chunk.
+/// The groups that have a permit, each with the time of its last chunk.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotTurns(RefCell<BTreeMap<u32, Duration>>);
+pub(crate) struct SnapshotPermits(RefCell<BTreeMap<u32, Duration>>);
 
-impl SnapshotTurns {
-    /// Gives `group` a turn if one is free, or if it has one. The node has `groups` in all.
+impl SnapshotPermits {
+    /// Gives `group` a permit if one is free, or if it has one. The node has `groups` in all.
     pub(crate) fn take(&self, group: u32, groups: usize, now: Duration) -> bool {
-        let mut turns = self.0.borrow_mut();
-        turns.retain(|other, last_chunk| *other != group && now < *last_chunk + SILENCE_MAX);
-        let is_free = turns.len() < (groups / GROUPS_PART).max(1);
+        let mut permits = self.0.borrow_mut();
+        permits.retain(|other, last_chunk| *other != group && now < *last_chunk + SILENCE_MAX);
+        let is_free = permits.len() < (groups / GROUPS_PART).max(1);
         if is_free {
-            turns.insert(group, now);
+            permits.insert(group, now);
         }
         is_free
     }
@@ -41,13 +41,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_turn_lasts_until_its_transfer_ends_or_falls_silent() {
-        let turns = SnapshotTurns::default();
-        let take_at = |groups: [u32; 3], now| groups.map(|group| turns.take(group, 33, now));
+    fn a_permit_lasts_until_its_transfer_ends_or_falls_silent() {
+        let permits = SnapshotPermits::default();
+        let take_at = |groups: [u32; 3], now| groups.map(|group| permits.take(group, 33, now));
         assert_eq!(take_at([1, 2, 3], Duration::ZERO), [true, true, false]);
-        turns.end(1);
+        permits.end(1);
         assert_eq!(take_at([3, 4, 2], Duration::ZERO), [true, false, true]);
-        turns.renew(2, SILENCE_MAX / 2);
+        permits.renew(2, SILENCE_MAX / 2);
         assert_eq!(take_at([4, 3, 2], SILENCE_MAX), [true, false, true]);
     }
 }

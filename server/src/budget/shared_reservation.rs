@@ -1,4 +1,4 @@
-//! The [turn](super::turns) of one request of HTTP or gRPC, which the gateway and the dispatcher both use.
+//! The [reservation](super::reservations) of one request of HTTP or gRPC, which the gateway and the dispatcher both use.
 #![cfg_attr(not(feature = "gateway"), allow(dead_code))]
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use crate::budget::Budget;
-use crate::budget::turns::{Turn, TurnKind};
+use crate::budget::reservations::{BufferReservation, ReservationKind};
 
 /// A connection's lock for each queue of answers. A request that must wait for memory holds its queue's lock until its response is
 /// sent, even if it later waits in the other queue.
@@ -19,30 +19,32 @@ pub(crate) struct WaitLocks {
 
 /// The memory that is reserved for a request and its response.
 #[derive(Debug)]
-pub struct SharedTurn {
+pub struct SharedReservation {
     budget: Arc<Budget>,
-    turn: Mutex<Option<Turn>>,
+    reservation: Mutex<Option<BufferReservation>>,
     locks: WaitLocks,
     guard: OnceLock<OwnedMutexGuard<()>>,
 }
 
-impl SharedTurn {
+impl SharedReservation {
     pub(crate) fn new(budget: Arc<Budget>, locks: WaitLocks) -> Self {
         Self {
             budget,
-            turn: None.into(),
+            reservation: None.into(),
             locks,
             guard: OnceLock::new(),
         }
     }
 
-    pub(crate) fn get(&self) -> MutexGuard<'_, Option<Turn>> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn get(&self) -> MutexGuard<'_, Option<BufferReservation>> {
+        self.reservation
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) async fn wait_for_request(&self, bytes: usize) {
-        let turn = self.budget.request_turn(bytes).await;
-        *self.get() = Some(turn);
+        let reservation = self.budget.reserve_request(bytes).await;
+        *self.get() = Some(reservation);
     }
 
     /// See [`Budget::answer_bytes_max`].
@@ -50,19 +52,19 @@ impl SharedTurn {
         self.budget.answer_bytes_max(self.get().as_ref())
     }
 
-    /// Enlarges the turn to `bytes`, so that the budget counts unexpectedly long values.
+    /// Enlarges the reservation to `bytes`, so that the budget counts unexpectedly long values.
     pub(crate) fn cover(&self, bytes: usize) {
-        if let Some(turn) = &mut *self.get() {
-            turn.resize(bytes.max(turn.bytes()));
+        if let Some(reservation) = &mut *self.get() {
+            reservation.resize(bytes.max(reservation.bytes()));
         }
     }
 
     pub(crate) async fn wait_for_answer(&self, bytes: usize) {
-        let has_turn = self.get().is_some();
-        let kind = TurnKind::of_value(bytes);
-        // A request that has a turn takes no lock. It would deadlock if the lock's holder waited for that turn's memory.
-        if !has_turn && self.budget.must_wait(bytes, kind) {
-            let lock = if kind == TurnKind::Long {
+        let has_reservation = self.get().is_some();
+        let kind = ReservationKind::of_value(bytes);
+        // A request that has a reservation takes no lock. It would deadlock if the lock's holder waited for that reservation's memory.
+        if !has_reservation && self.budget.must_wait(bytes, kind) {
+            let lock = if kind == ReservationKind::Long {
                 &self.locks.long
             } else {
                 &self.locks.medium
@@ -70,8 +72,8 @@ impl SharedTurn {
             let guard = Arc::clone(lock).lock_owned().await;
             self.guard.get_or_init(|| guard);
         }
-        let turn = self.budget.answer_turn(bytes, has_turn).await;
-        *self.get() = Some(turn);
+        let reservation = self.budget.reserve_answer(bytes, has_reservation).await;
+        *self.get() = Some(reservation);
     }
 }
 
@@ -91,11 +93,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_waiting_calls_of_one_connection_get_one_turn_at_a_time() {
+    async fn the_waiting_calls_of_one_connection_get_one_reservation_at_a_time() {
         let budget = Arc::new(Budget::new(8 * MIB as u64));
-        let all_long_memory = budget.answer_turn(4 * MIB, false).await;
+        let all_long_memory = budget.reserve_answer(4 * MIB, false).await;
         let locks = WaitLocks::default();
-        let call = || SharedTurn::new(Arc::clone(&budget), locks.clone());
+        let call = || SharedReservation::new(Arc::clone(&budget), locks.clone());
         let (first, second) = (call(), call());
         let mut first_wait = Box::pin(first.wait_for_answer(MIB));
         let mut second_wait = Box::pin(second.wait_for_answer(MIB));
@@ -113,11 +115,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_medium_answer_does_not_wait_for_a_long_one_of_its_connection() {
         let budget = Arc::new(Budget::new(8 * MIB as u64));
-        let _all_long_memory = budget.answer_turn(4 * MIB, false).await;
-        let mut all_medium_memory = budget.answer_turn(MEDIUM_BYTES, false).await;
+        let _all_long_memory = budget.reserve_answer(4 * MIB, false).await;
+        let mut all_medium_memory = budget.reserve_answer(MEDIUM_BYTES, false).await;
         all_medium_memory.resize(MIB);
         let locks = WaitLocks::default();
-        let call = || SharedTurn::new(Arc::clone(&budget), locks.clone());
+        let call = || SharedReservation::new(Arc::clone(&budget), locks.clone());
         let (long, medium) = (call(), call());
         let mut long_wait = Box::pin(long.wait_for_answer(MIB));
         let mut medium_wait = Box::pin(medium.wait_for_answer(MEDIUM_BYTES));
