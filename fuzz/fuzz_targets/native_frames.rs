@@ -12,7 +12,7 @@ use batchkv_protocol::{
 use batchkv_server::budget::Budget;
 use batchkv_server::executor::ImmediateExecutor;
 use batchkv_server::executor::shared_map::SharedMap;
-use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
+use batchkv_server::native::session::{ChunkBuffer, Progress, ServerIdentity, Session};
 use batchkv_store::Dashmap;
 
 const MAX_MEMORY_BYTES: Option<u64> = Some(1 << 20);
@@ -57,7 +57,7 @@ fn serve(mut stream: &[u8]) {
         clock: Instant::now,
     };
     let mut session = Session::new(Arc::new(identity), Arc::new(Budget::new(BUFFER_BYTES_MAX)));
-    let mut scratch = WindowBuffer::default();
+    let mut scratch = ChunkBuffer::default();
     let mut input = ReceiveBuffer::default();
     let mut out = SendBuffer::default();
     loop {

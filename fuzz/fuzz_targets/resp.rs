@@ -7,7 +7,7 @@ use batchkv_protocol::PartitionMap;
 use batchkv_server::dispatch::Dispatcher;
 use batchkv_server::executor::ImmediateExecutor;
 use batchkv_server::executor::shared_map::SharedMap;
-use batchkv_server::native::session::{Progress, WindowBuffer};
+use batchkv_server::native::session::{ChunkBuffer, Progress};
 use batchkv_server::resp::{Bytes, Session};
 use batchkv_server::stats::Stats;
 use batchkv_store::Dashmap;
@@ -36,7 +36,7 @@ async fn serve(stream: &[u8], piece_bytes: usize) {
         |_, _| (),
     );
     let mut session = Session::new(dispatcher, Arc::new(Stats::new(1)));
-    let mut scratch = WindowBuffer::default();
+    let mut scratch = ChunkBuffer::default();
     let mut input = Bytes::default();
     let mut out = Bytes::default();
     for piece in stream.chunks(piece_bytes) {

@@ -3,7 +3,7 @@
 //! ```text
 //!  accept      a socket goes to the thread with the fewest active connections (one current-thread runtime each)
 //!  connection  read -> ReceiveBuffer -> Session::advance -> SendBuffer -> write
-//!                                          |  windows of operations, across group borders
+//!                                          |  chunks of operations, across group borders
 //!                                          v
 //!  executor                     owner check -> store::Engine (shared by all threads) -> counters
 //!                                          |  or the group is deferred

@@ -13,7 +13,7 @@ use batchkv_protocol::{
 use batchkv_server::budget::Budget;
 use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, ImmediateExecutor};
-use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
+use batchkv_server::native::session::{ChunkBuffer, Progress, ServerIdentity, Session};
 use batchkv_server::resp;
 use batchkv_server::stats::Stats;
 use batchkv_store::Partitioned;
@@ -96,7 +96,7 @@ fn operations_and_requests_allocate_nothing() {
     };
     let budget = Arc::new(Budget::new(1 << 30));
     let mut session = Session::new(Arc::new(identity), budget);
-    let mut scratch = WindowBuffer::default();
+    let mut scratch = ChunkBuffer::default();
     let (mut input, mut out) = (ReceiveBuffer::default(), SendBuffer::default());
     let mut feed = |mut bytes: &[u8]| {
         while !bytes.is_empty() {
@@ -154,7 +154,7 @@ fn redis_commands_allocate_nothing(executor: &Arc<impl Executor>, map: &Partitio
         ),
         Arc::new(Stats::new(1)),
     );
-    let mut scratch = WindowBuffer::default();
+    let mut scratch = ChunkBuffer::default();
     let (mut input, mut out) = (resp::Bytes::default(), resp::Bytes::default());
     let commands: String = (0..OPERATIONS)
         .map(|n| match n % 20 {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use batchkv_journal::{Disk, Options, Replay, SEGMENT_BYTES, SyncPolicy, open};
 use batchkv_protocol::{AnswerBuffer, Counters, Operation};
-use batchkv_store::{DiskEngine as _, Engine as _, Lsm, LsmMemory, WindowOperation};
+use batchkv_store::{ChunkOperation, DiskEngine as _, Engine as _, Lsm, LsmMemory};
 
 /// The number of partitions of a server with this engine.
 const PARTITIONS: u32 = 1;
@@ -93,7 +93,7 @@ fn run(
                 1 => {}
                 _ => write(text.as_bytes(), b"")?,
             }
-            let placed = WindowOperation::ungrouped(0, 0, operation);
+            let placed = ChunkOperation::ungrouped(0, 0, operation);
             answers.clear();
             engine.apply(&[placed], &mut answers, &mut counters);
             while kind != 1 && engine.is_behind() {

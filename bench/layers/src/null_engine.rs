@@ -8,18 +8,18 @@ use batchkv_bench::standard_job::{VALUE, map};
 use batchkv_protocol::limits::{BUFFER_BYTES_MAX, FRAME_TIME_MAX};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation};
 use batchkv_server::config::{Config, EngineKind};
-use batchkv_store::{Engine, Usage, WindowOperation};
+use batchkv_store::{ChunkOperation, Engine, Usage};
 
 struct NullEngine;
 
 impl Engine for NullEngine {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        for (applied, placed) in window.iter().enumerate() {
+        for (applied, placed) in chunk.iter().enumerate() {
             let (answer, count) = match placed.operation {
                 Operation::Get { .. } => (Answer::Value(&VALUE), &mut counters.gets),
                 Operation::Put { .. } => (Answer::Stored, &mut counters.puts),
@@ -34,7 +34,7 @@ impl Engine for NullEngine {
             *count += 1;
             counters.hits += u64::from(answer == Answer::Value(&VALUE));
         }
-        window.len()
+        chunk.len()
     }
 
     fn usage(&self) -> Usage {

@@ -8,7 +8,7 @@ use batchkv_protocol::{Hello, ReceiveBuffer, Role, SendBuffer, Status};
 use batchkv_server::budget::Budget;
 use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor as _, ImmediateExecutor};
-use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
+use batchkv_server::native::session::{ChunkBuffer, Progress, ServerIdentity, Session};
 use batchkv_store::Engine;
 use batchkv_workload::{LoadOrder, Spec};
 
@@ -37,7 +37,7 @@ pub struct SessionHarness<E> {
     /// The executor for the session's operations.
     pub executor: ImmediateExecutor<E>,
     session: Session,
-    scratch: WindowBuffer,
+    scratch: ChunkBuffer,
     input: ReceiveBuffer,
     out: SendBuffer,
 }
@@ -59,7 +59,7 @@ impl<E: Engine> SessionHarness<E> {
         let mut served = Self {
             executor,
             session: Session::new(identity, Arc::new(Budget::new(BUFFER_BYTES_MAX))),
-            scratch: WindowBuffer::default(),
+            scratch: ChunkBuffer::default(),
             input: ReceiveBuffer::default(),
             out: SendBuffer::default(),
         };

@@ -11,7 +11,7 @@ use batchkv_protocol::{AnswerBuffer, Counters, Operation};
 use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, ImmediateExecutor};
 use batchkv_store::{
-    EvictionPolicy, Evictor, Partitioned, WINDOW_OPERATIONS, WindowOperation,
+    CHUNK_OPERATIONS, ChunkOperation, EvictionPolicy, Evictor, Partitioned,
     shared_lock_acquisitions,
 };
 use batchkv_workload::{KeyBuf, KeyStyle};
@@ -126,13 +126,13 @@ fn count(executor: &impl Executor, load: Load<'_>, threads: u64, records: Range<
         // Another order than that of the inserts, so that frees leave holes and compaction has work.
         order.sort_unstable_by_key(|record| record.reverse_bits());
     }
-    let rounds = order.chunks(threads as usize * WINDOW_OPERATIONS);
+    let rounds = order.chunks(threads as usize * CHUNK_OPERATIONS);
     let barrier = Barrier::new(threads as usize);
     let work = |thread: usize| {
         let mut counters = Counters::default();
         for round in rounds.clone() {
-            let window = round.chunks(WINDOW_OPERATIONS).nth(thread);
-            apply(executor, load, window.unwrap_or_default(), &mut counters);
+            let chunk = round.chunks(CHUNK_OPERATIONS).nth(thread);
+            apply(executor, load, chunk.unwrap_or_default(), &mut counters);
             // All threads advance together, as they would on their own cores.
             barrier.wait();
         }
@@ -159,10 +159,10 @@ fn apply(executor: &impl Executor, load: Load<'_>, records: &[u64], counters: &m
     let place = |number: usize| {
         let partition = partitioning.of(keys[number].as_bytes());
         let operation = load.operation(records[number], &keys[number]);
-        WindowOperation::ungrouped(number, partition, operation)
+        ChunkOperation::ungrouped(number, partition, operation)
     };
-    let window: Vec<_> = (0..records.len()).map(place).collect();
-    executor.apply(&window, &mut AnswerBuffer::new(1 << 20), counters);
+    let chunk: Vec<_> = (0..records.len()).map(place).collect();
+    executor.apply(&chunk, &mut AnswerBuffer::new(1 << 20), counters);
 }
 
 #[cfg(test)]

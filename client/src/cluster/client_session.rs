@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_is_not_settled_holds_the_window() {
+    fn a_group_that_is_not_settled_limits_later_numbers() {
         let mut session = ClientSession::new(1);
         assert_eq!(session.take(), Some(0));
         for number in 1..NUMBERS_AHEAD_MAX {

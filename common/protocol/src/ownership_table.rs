@@ -1,7 +1,7 @@
 //! The current owners of partitions, in a table that can change at any time.
 //!
 //! All code that routes to partitions or serves them shares one table. It has one atomic word per partition. Readers load the
-//! word once per window or group, never once per answer.
+//! word once per engine chunk or group, never once per answer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

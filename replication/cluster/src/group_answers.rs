@@ -6,7 +6,7 @@ use crate::outcome::WriteOutcome;
 use crate::replica_reader::ReplicaReader;
 use batchkv_protocol::record::UpdateAnswer;
 use batchkv_protocol::{Answer, AnswerBuffer, AnswerSink, Counters, Operation, Position};
-use batchkv_store::{Exportable, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation, Exportable};
 
 /// The applied writes of a group, with their outcomes.
 #[derive(Debug, Clone, Copy)]
@@ -26,7 +26,7 @@ pub struct AppliedWrites<'a> {
 ///
 /// The records must contain the group's writes, and none of the connection's later groups.
 pub fn answer_group<'g, E: Exportable>(
-    group: impl Iterator<Item = WindowOperation<'g>>,
+    group: impl Iterator<Item = ChunkOperation<'g>>,
     written: AppliedWrites<'_>,
     mut reader: ReplicaReader<'_, E>,
     refuse: impl Fn(&WriteOutcome) -> Answer<'static>,
@@ -60,9 +60,9 @@ pub fn answer_group<'g, E: Exportable>(
         }
     }
     let mut left = gets.len();
-    for window in gets.chunks(WINDOW_OPERATIONS) {
-        reader.read(window, written.versions, &mut kept, &mut counters);
-        left -= window.len();
+    for chunk in gets.chunks(CHUNK_OPERATIONS) {
+        reader.read(chunk, written.versions, &mut kept, &mut counters);
+        left -= chunk.len();
         kept.expect(left);
     }
     kept.put_in_order();

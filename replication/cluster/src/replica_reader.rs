@@ -6,7 +6,7 @@ use batchkv_protocol::record::{Effect, Update, decide};
 use batchkv_protocol::{AnswerSink, Counters, Operation};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::answer_mutant::{self, AnswerMutant};
-use batchkv_store::{Delegate, Exportable, KeyLister, PlainOnly, WindowOperation, answer_refused};
+use batchkv_store::{ChunkOperation, Delegate, Exportable, KeyLister, PlainOnly, answer_refused};
 
 use crate::cluster_clock::ClusterClock;
 use crate::versioned_values::{Unversioned, record_of};
@@ -30,13 +30,12 @@ impl<E: Exportable> ReplicaReader<'_, E> {
     #[inline]
     pub fn read(
         &mut self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         versions: bool,
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.timed_by(None)
-            .read(window, versions, answers, counters)
+        self.timed_by(None).read(chunk, versions, answers, counters)
     }
 
     /// A reader that reports times to live by `clock`, where that is ahead of the partition's time.
@@ -57,7 +56,7 @@ impl<E: Exportable, A: AnswerSink> Delegate<A> for ReplicaReader<'_, E> {
 
     fn execute(
         &mut self,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
     ) -> bool {
@@ -77,16 +76,16 @@ impl<E: Exportable> TimedReader<'_, E> {
     #[inline]
     pub fn read(
         &mut self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         versions: bool,
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
         let engine = self.replica.engine;
         if versions {
-            engine.apply_with(window, answers, counters, self)
+            engine.apply_with(chunk, answers, counters, self)
         } else {
-            engine.apply_with(window, &mut Unversioned(answers), counters, self)
+            engine.apply_with(chunk, &mut Unversioned(answers), counters, self)
         }
     }
 
@@ -107,7 +106,7 @@ impl<E: Exportable, A: AnswerSink> Delegate<A> for TimedReader<'_, E> {
 
     fn execute(
         &mut self,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
     ) -> bool {
@@ -117,7 +116,7 @@ impl<E: Exportable, A: AnswerSink> Delegate<A> for TimedReader<'_, E> {
             partition,
             time: now,
         } = *self.replica;
-        let WindowOperation {
+        let ChunkOperation {
             position,
             partition: slot,
             ..

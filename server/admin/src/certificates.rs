@@ -174,7 +174,7 @@ fn has(path: &Path, part: &[u8]) -> bool {
 }
 
 fn contains(der: &[u8], part: &[u8]) -> bool {
-    der.windows(part.len()).any(|window| window == part)
+    der.windows(part.len()).any(|candidate| candidate == part)
 }
 
 fn without_port(host: &str) -> &str {

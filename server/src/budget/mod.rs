@@ -10,7 +10,7 @@
 //! | socket, to send | 256 KiB, of which 16 KiB unsent |
 //! | socket, to receive | 16 to 192 KiB, by its use |
 //! | input | 32 KiB per connection; about 128 KiB while at most 64 are open, and 256 KiB for Redis clients while memory is plentiful |
-//! | window of 64 operations | about 12 KiB per thread |
+//! | engine chunk of 64 operations | about 12 KiB per thread |
 //! | answers | up to 512 KiB per thread; with short values only 288 KiB of them become resident |
 //!
 //! Long requests and answers wait for `reservations` of memory. A connection is closed only if its other memory grows beyond the budget.

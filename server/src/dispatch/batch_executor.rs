@@ -1,7 +1,7 @@
 //! An executor as a trait object, so that the dispatcher is not compiled for each executor.
 
 use batchkv_protocol::{AnswerSink, Counters};
-use batchkv_store::WindowOperation;
+use batchkv_store::ChunkOperation;
 
 use crate::executor::Executor;
 use crate::executor::batch_answers::BatchAnswers;
@@ -13,48 +13,48 @@ pub trait BatchExecutor: Executor {
     /// [`Executor::apply_ungrouped`] for the server's own writes.
     fn apply_own(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         results: &mut WriteResults,
         counters: &mut Counters,
     );
 
-    /// Executes a window of a whole batch.
-    fn apply_for_batch(&self, window: UngroupedWindow<'_>, answers: &mut BatchAnswers) -> usize;
+    /// Executes a chunk of a whole batch.
+    fn apply_for_batch(&self, chunk: UngroupedChunk<'_>, answers: &mut BatchAnswers) -> usize;
 }
 
 impl<X: Executor> BatchExecutor for X {
     fn apply_own(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         results: &mut WriteResults,
         counters: &mut Counters,
     ) {
-        self.apply_ungrouped(window, results, counters);
+        self.apply_ungrouped(chunk, results, counters);
     }
 
-    fn apply_for_batch(&self, window: UngroupedWindow<'_>, answers: &mut BatchAnswers) -> usize {
-        apply_window(self, window, answers)
+    fn apply_for_batch(&self, chunk: UngroupedChunk<'_>, answers: &mut BatchAnswers) -> usize {
+        apply_chunk(self, chunk, answers)
     }
 }
 
 /// Operations that belong to no group.
-pub struct UngroupedWindow<'a> {
-    pub(crate) operations: &'a [WindowOperation<'a>],
+pub struct UngroupedChunk<'a> {
+    pub(crate) operations: &'a [ChunkOperation<'a>],
     /// Present on a member, which executes only reads this way.
     pub(crate) replicas: Option<&'a mut ConfirmedReplicas>,
     pub(crate) counters: &'a mut Counters,
 }
 
 /// Returns the number of executed operations.
-pub(crate) fn apply_window(
+pub(crate) fn apply_chunk(
     executor: &impl Executor,
-    window: UngroupedWindow<'_>,
+    chunk: UngroupedChunk<'_>,
     answers: &mut impl AnswerSink,
 ) -> usize {
-    match window.replicas {
+    match chunk.replicas {
         Some(replicas) => {
-            executor.read_confirmed(replicas, window.operations, answers, window.counters)
+            executor.read_confirmed(replicas, chunk.operations, answers, chunk.counters)
         }
-        None => executor.apply_ungrouped(window.operations, answers, window.counters),
+        None => executor.apply_ungrouped(chunk.operations, answers, chunk.counters),
     }
 }

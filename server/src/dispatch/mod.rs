@@ -29,7 +29,7 @@ use batchkv_protocol::{
     Answer, AnswerSink as _, Counters, Found, Operation, Partitioning, Position, Refusal,
 };
 use batchkv_security::AccessControl;
-use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation};
 
 use self::forwarder::Forwarder;
 pub(crate) use self::pipeline::{Drained, Pipeline};
@@ -198,7 +198,7 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
         mut memory: AnswerMemory<'_>,
     ) -> Answers {
         let mut sink = BatchAnswers::new();
-        let (mut window, mut next) = (Vec::new(), 0);
+        let (mut chunk, mut next) = (Vec::new(), 0);
         while next < batch.len() || !pipeline.is_empty() {
             sink.limit = AnswerLimit::new(match &memory {
                 AnswerMemory::Fixed(limit) => limit.bytes_max,
@@ -207,11 +207,11 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
                 }
             });
             pipeline.limit = sink.limit;
-            let end = batch.len().min(next + WINDOW_OPERATIONS);
+            let end = batch.len().min(next + CHUNK_OPERATIONS);
             if next < end {
-                window.clear();
-                window.extend((next..end).map(|at| self.place(batch, at)));
-                next += pipeline.submit(X::apply_for_batch, &window, &mut sink);
+                chunk.clear();
+                chunk.extend((next..end).map(|at| self.place(batch, at)));
+                next += pipeline.submit(X::apply_for_batch, &chunk, &mut sink);
             }
             if next < end || next == batch.len() {
                 while pipeline.drain(X::apply_for_batch, &mut sink) == Drained::Waiting {
@@ -248,9 +248,9 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
         sink.answers
     }
 
-    fn place<'a>(&self, batch: &'a Batch, at: usize) -> WindowOperation<'a> {
+    fn place<'a>(&self, batch: &'a Batch, at: usize) -> ChunkOperation<'a> {
         let operation = batch.operation(at);
-        WindowOperation::ungrouped(at, self.partitioning.of(operation.key()), operation)
+        ChunkOperation::ungrouped(at, self.partitioning.of(operation.key()), operation)
     }
 }
 

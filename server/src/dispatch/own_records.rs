@@ -126,8 +126,8 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
         let chosen = keys.iter().filter(|(key, _)| is_chosen(key));
         let deletes = chosen.map(|(key, _)| Operation::Delete { key: key.into() });
         let mut counters = Counters::default();
-        let deleted = own_operations::apply_all(partition, deletes, |window, results| {
-            self.executor.apply_own(window, results, &mut counters);
+        let deleted = own_operations::apply_all(partition, deletes, |chunk, results| {
+            self.executor.apply_own(chunk, results, &mut counters);
         });
         (self.count)(counters, counters.refused);
         deleted.map(|()| next)

@@ -6,17 +6,17 @@ use batchkv_client::{Answers, Batch};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Change, Update};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Position};
-use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation};
 use tokio::sync::Notify;
 
 use super::Dispatcher;
 use super::plan::{self, MissingAnswer, Source};
 use super::value_budget::AwaitedValues;
 use crate::budget::answer_limit::AnswerLimit;
-use crate::dispatch::batch_executor::{BatchExecutor, UngroupedWindow};
+use crate::dispatch::batch_executor::{BatchExecutor, UngroupedChunk};
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
-/// A member takes no further window into a batch with this many bytes.
+/// A member takes no further chunk into a batch with this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
 /// A batch on its way to the leaders has this many copies. Only those of long ones count: short requests cannot wait for memory.
 const FORWARDED_COPIES: usize = 2;
@@ -97,8 +97,8 @@ struct Response {
     replicas: Option<ConfirmedReplicas>,
 }
 
-/// Executes a window with the executor `X`, and passes the answers to `A`.
-type Apply<X, A> = fn(&X, UngroupedWindow<'_>, &mut A) -> usize;
+/// Executes a chunk with the executor `X`, and passes the answers to `A`.
+type Apply<X, A> = fn(&X, UngroupedChunk<'_>, &mut A) -> usize;
 
 impl<X: BatchExecutor + ?Sized> Pipeline<X> {
     /// An empty pipeline.
@@ -114,32 +114,32 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
         }
     }
 
-    /// Takes operations from the start of one window, and returns their number. It may answer them at once. If it leaves some, the
+    /// Takes operations from the start of one chunk, and returns their number. It may answer them at once. If it leaves some, the
     /// caller drains the pipeline and frees space in `answers`. Keys and values must keep the limits.
     #[inline]
     pub(crate) fn submit<A>(
         &mut self,
         apply: Apply<X, A>,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
     ) -> usize {
         if self.dispatcher.forwarder.is_none() {
-            let window = UngroupedWindow {
-                operations: window,
+            let chunk = UngroupedChunk {
+                operations: chunk,
                 replicas: None,
                 counters: &mut self.counters,
             };
-            return apply(&self.dispatcher.executor, window, answers);
+            return apply(&self.dispatcher.executor, chunk, answers);
         }
         let queue = &mut self.queue;
         if !queue.sources.is_empty() || queue.bytes() >= BATCH_BYTES {
             return 0;
         }
-        for placed in window {
+        for placed in chunk {
             plan::forward(&mut queue.batch, &placed.operation);
             queue.places.push((placed.position, placed.partition));
         }
-        window.len()
+        chunk.len()
     }
 
     /// Whether all submitted operations are answered.
@@ -266,7 +266,7 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
         Some(())
     }
 
-    /// Reads a window from the replicas, or fetches what they cannot answer. Returns `false` if `answers` is full.
+    /// Reads a chunk from the replicas, or fetches what they cannot answer. Returns `false` if `answers` is full.
     fn read<A>(&mut self, apply: Apply<X, A>, answers: &mut A) -> bool {
         let Queue {
             batch,
@@ -277,32 +277,32 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
             ..
         } = &mut self.queue;
         let placed = (*next..sources.len())
-            .take(WINDOW_OPERATIONS)
+            .take(CHUNK_OPERATIONS)
             .map_while(|at| {
                 let (position, partition) = places[at];
                 let partition = replicas
                     .slot(partition)
                     .filter(|_| sources[at] == Source::Replica)?;
-                Some(WindowOperation {
+                Some(ChunkOperation {
                     position,
                     partition,
                     operation: batch.operation(at),
                 })
             });
-        let mut window = Vec::with_capacity(WINDOW_OPERATIONS.min(sources.len() - *next));
-        window.extend(placed);
-        if window.is_empty() {
+        let mut chunk = Vec::with_capacity(CHUNK_OPERATIONS.min(sources.len() - *next));
+        chunk.extend(placed);
+        if chunk.is_empty() {
             self.fetch();
             return true;
         }
-        let reads = UngroupedWindow {
-            operations: &window,
+        let reads = UngroupedChunk {
+            operations: &chunk,
             replicas: Some(replicas),
             counters: &mut self.counters,
         };
         let read = apply(&self.dispatcher.executor, reads, answers);
         *next += read;
-        read == window.len() || replicas.slot(places[*next].1).is_none()
+        read == chunk.len() || replicas.slot(places[*next].1).is_none()
     }
 
     /// Asks the leaders for the next reads that no replica here can answer.

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use batchkv_protocol::{Operation, Refusal};
 use batchkv_store::{
-    EvictionPolicy, Evictor, Exportable, PackedKeys, Sweep, WindowOperation, memory_limit,
+    ChunkOperation, EvictionPolicy, Evictor, Exportable, PackedKeys, Sweep, memory_limit,
 };
 
 use crate::cpu_time::CpuStopwatch;
@@ -31,20 +31,20 @@ impl Eviction {
         }
     }
 
-    /// Counts the uses of a window's keys, and frees memory for its puts. `apply` executes removals.
+    /// Counts the uses of a chunk's keys, and frees memory for its puts. `apply` executes removals.
     #[inline(never)]
     pub(crate) fn prepare(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         engine: &dyn Exportable,
         partitions: u32,
-        apply: impl Fn(&[WindowOperation<'_>], &mut WriteResults),
+        apply: impl Fn(&[ChunkOperation<'_>], &mut WriteResults),
     ) {
         let Some(evictor) = &self.evictor else {
             return;
         };
-        evictor.count_uses(window);
-        let put_bytes = memory_limit::put_bytes(window.iter().map(|placed| placed.operation));
+        evictor.count_uses(chunk);
+        let put_bytes = memory_limit::put_bytes(chunk.iter().map(|placed| placed.operation));
         let lacks_memory = || evictor.lacks_memory(engine, put_bytes);
         while put_bytes > 0 && lacks_memory() {
             let sampled = if self.is_exhausted.load(Relaxed) {
@@ -85,7 +85,7 @@ fn remove(
     evictor: &Evictor,
     partition: u32,
     keys: &PackedKeys,
-    apply: impl Fn(&[WindowOperation<'_>], &mut WriteResults),
+    apply: impl Fn(&[ChunkOperation<'_>], &mut WriteResults),
 ) -> Result<(), Refusal> {
     let update = &evictor.removal();
     let removals = keys.iter().map(|(key, _)| match evictor.policy() {
@@ -96,8 +96,8 @@ fn remove(
         },
     });
     let mut removed = 0;
-    let applied = own_operations::apply_all(partition, removals, |window, results| {
-        apply(window, results);
+    let applied = own_operations::apply_all(partition, removals, |chunk, results| {
+        apply(chunk, results);
         removed += results.found_deletes();
     });
     evictor.count_evicted(removed);
@@ -127,9 +127,9 @@ mod tests {
         (engine, Eviction::new(Some(evictor)))
     }
 
-    /// Frees memory for a put. `before` sees each window of removals.
-    fn evict(engine: &Partitioned, eviction: &Eviction, before: impl Fn(&[WindowOperation<'_>])) {
-        let put = WindowOperation {
+    /// Frees memory for a put. `before` sees each chunk of removals.
+    fn evict(engine: &Partitioned, eviction: &Eviction, before: impl Fn(&[ChunkOperation<'_>])) {
+        let put = ChunkOperation {
             position: Position {
                 group: 0,
                 operation: 0,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use batchkv_protocol::{AnswerSink, Counters};
-use batchkv_store::{Engine, Evictor, Exportable, KeyLister, Usage, WindowOperation};
+use batchkv_store::{ChunkOperation, Engine, Evictor, Exportable, KeyLister, Usage};
 
 use crate::executor::eviction::Eviction;
 use crate::executor::shared_map::SharedMap;
@@ -50,9 +50,9 @@ impl<E: Engine> ImmediateExecutor<E> {
     }
 
     #[inline]
-    fn apply_window(
+    fn apply_chunk(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
@@ -65,7 +65,7 @@ impl<E: Engine> ImmediateExecutor<E> {
             now: None,
             shows_versions: false,
         };
-        self.engine.apply_with(window, answers, counters, updater)
+        self.engine.apply_with(chunk, answers, counters, updater)
     }
 }
 
@@ -101,7 +101,7 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
     #[inline]
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
@@ -110,11 +110,11 @@ impl<E: Engine> Executor for ImmediateExecutor<E> {
         {
             let partitions = self.map.live().partitioning().partitions();
             self.eviction
-                .prepare(window, engine, partitions, |removals, results| {
-                    self.apply_window(removals, results, &mut Counters::default());
+                .prepare(chunk, engine, partitions, |removals, results| {
+                    self.apply_chunk(removals, results, &mut Counters::default());
                 });
         }
-        self.apply_window(window, answers, counters)
+        self.apply_chunk(chunk, answers, counters)
     }
 
     fn evictor(&self) -> Option<&Evictor> {

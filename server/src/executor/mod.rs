@@ -2,7 +2,7 @@
 //!
 //! | server | executor | a group |
 //! |---|---|---|
-//! | single, in memory | [`ImmediateExecutor`] | is executed at once, window by window |
+//! | single, in memory | [`ImmediateExecutor`] | is executed at once, chunk by chunk |
 //! | single, with `--data-dir` | `durable` | is executed at once; its answers wait for the log |
 //! | member of a cluster | `replicated` | is deferred until Raft has committed or confirmed it |
 //!
@@ -34,7 +34,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Freshness, Malformed, Refusal};
-use batchkv_store::{Evictor, Exportable, Usage, WindowOperation, memory_limit};
+use batchkv_store::{ChunkOperation, Evictor, Exportable, Usage, memory_limit};
 
 pub(crate) use self::group::owner_check;
 pub use self::group::{Group, GroupDecision};
@@ -44,7 +44,7 @@ use crate::executor::commit_wait::CommitWait;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 use crate::executor::member_api::MemberApi;
 use crate::executor::pending::PendingGroup;
-use crate::executor::request_reader::{WindowBuffer, WindowCursor};
+use crate::executor::request_reader::{ChunkBuffer, ChunkCursor};
 
 /// A boxed future that any thread can poll.
 pub(crate) type SendFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -72,7 +72,7 @@ pub trait Executor: Send + Sync + 'static {
     /// Applies operations of groups with the decision [`Execute`](GroupDecision::Execute), as [`batchkv_store::Engine::apply`] does.
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize
@@ -84,14 +84,14 @@ pub trait Executor: Send + Sync + 'static {
     #[inline]
     fn apply_ungrouped(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize
     where
         Self: Sized,
     {
-        self.apply(window, answers, counters)
+        self.apply(chunk, answers, counters)
     }
 
     /// Decides on a whole group that has no connection, and applies it at once unless it is refused. Returns `false`
@@ -102,14 +102,14 @@ pub trait Executor: Send + Sync + 'static {
     fn execute(
         &self,
         group: &Group<'_>,
-        scratch: &mut WindowBuffer,
+        scratch: &mut ChunkBuffer,
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> Result<bool, Malformed>
     where
         Self: Sized,
     {
-        let mut cursor = WindowCursor::of_group(group);
+        let mut cursor = ChunkCursor::of_group(group);
         let refused = match self.admit(group, false) {
             GroupDecision::Refuse(answer) => Some(answer),
             GroupDecision::Scan => Some(Answer::Refused(Refusal::NoScans)),
@@ -119,14 +119,14 @@ pub trait Executor: Send + Sync + 'static {
             cursor.refuse_all(answer);
             return Ok(cursor.answer_refused(answers, counters));
         }
-        let mut window = scratch.take();
+        let mut chunk = scratch.take();
         loop {
-            window.clear();
-            cursor.fill(self, group.bytes, &mut window)?;
-            let applied = self.apply(&window, answers, counters);
-            if window.is_empty() || applied < window.len() {
-                let all = window.is_empty();
-                scratch.give_back(window);
+            chunk.clear();
+            cursor.fill(self, group.bytes, &mut chunk)?;
+            let applied = self.apply(&chunk, answers, counters);
+            if chunk.is_empty() || applied < chunk.len() {
+                let all = chunk.is_empty();
+                scratch.give_back(chunk);
                 return Ok(all);
             }
         }
@@ -237,7 +237,7 @@ pub trait Executor: Send + Sync + 'static {
     fn resume(
         &self,
         resumption: &Self::Resumption,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize
@@ -245,7 +245,7 @@ pub trait Executor: Send + Sync + 'static {
         Self: Sized,
     {
         let _ = resumption;
-        self.apply(window, answers, counters)
+        self.apply(chunk, answers, counters)
     }
 
     /// How fresh the data of a [resumed](Self::resume) group is by now, if its client asked for that. The group's
@@ -280,7 +280,7 @@ pub trait Executor: Send + Sync + 'static {
     fn read_confirmed(
         &self,
         replicas: &mut ConfirmedReplicas,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize
@@ -288,6 +288,6 @@ pub trait Executor: Send + Sync + 'static {
         Self: Sized,
     {
         let _ = replicas;
-        self.apply(window, answers, counters)
+        self.apply(chunk, answers, counters)
     }
 }

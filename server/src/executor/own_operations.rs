@@ -2,9 +2,9 @@
 
 use batchkv_protocol::record::{UpdateAnswer, UpdateStatus};
 use batchkv_protocol::{Answer, AnswerSink, Operation, Position, Refusal};
-use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation};
 
-/// Takes all answers to one window, and keeps only the outcomes of its writes.
+/// Takes all answers to one chunk, and keeps only the outcomes of its writes.
 #[derive(Debug, Default)]
 pub struct WriteResults {
     answers: usize,
@@ -24,7 +24,7 @@ impl WriteResults {
         self.existed.count_ones().into()
     }
 
-    /// The answer to `write`, which had this number in the window.
+    /// The answer to `write`, which had this number in the chunk.
     pub(crate) fn answer_to(&self, number: usize, write: Operation<'_>) -> Answer<'static> {
         match (
             self.refused.iter().find(|(refused, _)| *refused == number),
@@ -86,17 +86,17 @@ fn has_deleted(answer: Answer<'_>) -> bool {
     }
 }
 
-/// Passes operations of one partition to `apply` in windows, until one is refused.
+/// Passes operations of one partition to `apply` in chunks, until one is refused.
 pub(crate) fn apply_all<'a>(
     partition: u32,
     operations: impl Iterator<Item = Operation<'a>>,
-    mut apply: impl FnMut(&[WindowOperation<'_>], &mut WriteResults),
+    mut apply: impl FnMut(&[ChunkOperation<'_>], &mut WriteResults),
 ) -> Result<(), Refusal> {
-    let place = |(number, operation)| WindowOperation::ungrouped(number, partition, operation);
+    let place = |(number, operation)| ChunkOperation::ungrouped(number, partition, operation);
     let placed: Vec<_> = operations.enumerate().map(place).collect();
-    for window in placed.chunks(WINDOW_OPERATIONS) {
+    for chunk in placed.chunks(CHUNK_OPERATIONS) {
         let mut answers = WriteResults::default();
-        apply(window, &mut answers);
+        apply(chunk, &mut answers);
         if let Some(reason) = answers.first_refusal() {
             return Err(reason);
         }

@@ -1,4 +1,4 @@
-//! Splits a request frame into windows of operations. A window may span groups; it ends before a group that is
+//! Splits a request frame into chunks of operations. A chunk may span groups; it ends before a group that is
 //! refused, scans, or is deferred.
 
 use batchkv_protocol::request::GroupHeader;
@@ -7,39 +7,39 @@ use batchkv_protocol::{
     RequestCursor, RequestFrame,
 };
 use batchkv_security::Rights;
-use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation};
 
 use crate::executor::{Executor, Group, GroupDecision};
 
-/// Memory for one window. The sessions of a thread share it.
+/// Memory for one chunk. The sessions of a thread share it.
 #[derive(Debug, Default)]
-pub struct WindowBuffer {
-    window: Vec<WindowOperation<'static>>,
+pub struct ChunkBuffer {
+    chunk: Vec<ChunkOperation<'static>>,
     /// The records that the last scan found.
     pub(crate) found: Found,
 }
 
-impl WindowBuffer {
-    /// The empty window. The caller gives it back after use.
-    pub(crate) fn take<'a>(&mut self) -> Vec<WindowOperation<'a>> {
-        let mut window = std::mem::take(&mut self.window);
-        window.reserve(WINDOW_OPERATIONS);
-        window
+impl ChunkBuffer {
+    /// The empty chunk. The caller gives it back after use.
+    pub(crate) fn take<'a>(&mut self) -> Vec<ChunkOperation<'a>> {
+        let mut chunk = std::mem::take(&mut self.chunk);
+        chunk.reserve(CHUNK_OPERATIONS);
+        chunk
     }
 
-    /// Keeps the window's memory. The vector changes its lifetime parameter by collecting no elements into the same
+    /// Keeps the chunk's memory. The vector changes its lifetime parameter by collecting no elements into the same
     /// memory. A test checks that nothing is allocated.
-    pub(crate) fn give_back(&mut self, mut window: Vec<WindowOperation<'_>>) {
-        window.clear();
-        let emptied = window.into_iter().map(|_| unreachable!("it was cleared"));
-        self.window = emptied.collect();
+    pub(crate) fn give_back(&mut self, mut chunk: Vec<ChunkOperation<'_>>) {
+        chunk.clear();
+        let emptied = chunk.into_iter().map(|_| unreachable!("it was cleared"));
+        self.chunk = emptied.collect();
     }
 }
 
 /// The position of the next operation in a frame, or in a group that was deferred. It consists of plain numbers, and
 /// is valid only for the body from which it was made.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct WindowCursor {
+pub(crate) struct ChunkCursor {
     cursor: RequestCursor,
     next: Position,
     partition: u32,
@@ -66,7 +66,7 @@ enum CursorStop {
     Scanned(u32),
 }
 
-impl WindowCursor {
+impl ChunkCursor {
     /// A cursor before the first group of `frame`, which has the number `first_group` in its request and comes from a
     /// peer with these rights.
     pub(crate) fn of_frame(frame: &RequestFrame<'_>, first_group: u32, rights: Rights) -> Self {
@@ -131,40 +131,40 @@ impl WindowCursor {
         self.held.is_some()
     }
 
-    /// Reads operations into `window` until it is full, the frame ends, or the next group is refused, scans, or is to
+    /// Reads operations into `chunk` until it is full, the frame ends, or the next group is refused, scans, or is to
     /// be deferred.
     #[inline]
     pub(crate) fn fill<'a>(
         &mut self,
         executor: &impl Executor,
         body: &'a [u8],
-        window: &mut Vec<WindowOperation<'a>>,
+        chunk: &mut Vec<ChunkOperation<'a>>,
     ) -> Result<(), Malformed> {
         loop {
-            self.fill_from_group(body, window)?;
-            let full = window.len() == WINDOW_OPERATIONS;
+            self.fill_from_group(body, chunk)?;
+            let full = chunk.len() == CHUNK_OPERATIONS;
             if full || !self.begin_group(executor, body)? || self.held.is_some() {
                 return Ok(());
             }
         }
     }
 
-    /// Reads operations of the current group into `window`.
+    /// Reads operations of the current group into `chunk`.
     #[inline]
     fn fill_from_group<'a>(
         &mut self,
         body: &'a [u8],
-        window: &mut Vec<WindowOperation<'a>>,
+        chunk: &mut Vec<ChunkOperation<'a>>,
     ) -> Result<(), Malformed> {
         loop {
-            self.fill_with_gets(body, window);
-            if window.len() == WINDOW_OPERATIONS {
+            self.fill_with_gets(body, chunk);
+            if chunk.len() == CHUNK_OPERATIONS {
                 return Ok(());
             }
             let Some(operation) = self.cursor.next_operation(body)? else {
                 return Ok(());
             };
-            window.push(WindowOperation {
+            chunk.push(ChunkOperation {
                 position: self.next,
                 partition: self.partition,
                 operation,
@@ -175,16 +175,16 @@ impl WindowCursor {
 
     /// Reads gets until another operation comes. As a function of its own, its loop keeps everything in registers.
     #[inline(never)]
-    fn fill_with_gets<'a>(&mut self, body: &'a [u8], window: &mut Vec<WindowOperation<'a>>) {
+    fn fill_with_gets<'a>(&mut self, body: &'a [u8], chunk: &mut Vec<ChunkOperation<'a>>) {
         let mut position = self.next;
         let partition = self.partition;
         self.cursor
-            .take_gets(body, WINDOW_OPERATIONS - window.len(), |key| {
-                // The window has its capacity. The check takes the code that would grow it out of the loop.
-                let fits = window.len() < window.capacity();
+            .take_gets(body, CHUNK_OPERATIONS - chunk.len(), |key| {
+                // The chunk has its capacity. The check takes the code that would grow it out of the loop.
+                let fits = chunk.len() < chunk.capacity();
                 if fits {
                     let operation = Operation::Get { key };
-                    window.push(WindowOperation {
+                    chunk.push(ChunkOperation {
                         position,
                         partition,
                         operation,

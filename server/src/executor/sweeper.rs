@@ -84,8 +84,8 @@ fn sweep(
 
 fn read(executor: &impl Executor, partition: u32, keys: &[Box<[u8]>]) -> Result<(), Refusal> {
     let gets = keys.iter().map(|key| Operation::Get { key: key.into() });
-    let read = own_operations::apply_all(partition, gets, |window, answers| {
-        executor.apply(window, answers, &mut Counters::default());
+    let read = own_operations::apply_all(partition, gets, |chunk, answers| {
+        executor.apply(chunk, answers, &mut Counters::default());
     });
     // Without this, the removals would wait in the log's buffer for the next client.
     if let Some(log) = executor.commit_wait() {

@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use batchkv_protocol::record::{Change, Effect, Meta, Update, UpdateAnswer, UpdateStatus, decide};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Refusal};
 use batchkv_store::{
-    Delegate, Engine, Exportable, KeyLister, WindowOperation, answer_refused, read_versions,
+    ChunkOperation, Delegate, Engine, Exportable, KeyLister, answer_refused, read_versions,
 };
 
 use crate::executor::clock::now_millis;
@@ -49,7 +49,7 @@ fn is_change(decided: &UpdateAnswer<'_>) -> bool {
     matches!(decided.status, UpdateStatus::Stored | UpdateStatus::Deleted)
 }
 
-/// Executes the operations of one window that the engine delegates.
+/// Executes the operations of one chunk that the engine delegates.
 pub(crate) struct Updater<'a, E, L> {
     pub(crate) engine: &'a E,
     /// The engine again, if it can list its keys.
@@ -57,7 +57,7 @@ pub(crate) struct Updater<'a, E, L> {
     pub(crate) lister: &'a KeyLister,
     pub(crate) versions: &'a Versions,
     pub(crate) log: &'a L,
-    /// `None` until the window needs the clock.
+    /// `None` until the chunk needs the clock.
     pub(crate) now: Option<u64>,
     /// Whether a client sees the versions of the present operation.
     pub(crate) shows_versions: bool,
@@ -174,11 +174,11 @@ impl<E: Engine, L: EffectLog, A: AnswerSink> Delegate<A> for Updater<'_, E, L> {
 
     fn execute(
         &mut self,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
     ) -> bool {
-        let WindowOperation {
+        let ChunkOperation {
             position,
             partition,
             operation,

@@ -1,4 +1,4 @@
-//! Executes the operations of a request's body in windows, and writes their answers into frames.
+//! Executes the operations of a request's body in chunks, and writes their answers into frames.
 
 use std::time::Instant;
 
@@ -10,12 +10,12 @@ use batchkv_protocol::{
 
 use crate::budget::answer_limit::AnswerLimit;
 use crate::executor::Executor;
-use crate::executor::request_reader::{WindowBuffer, WindowCursor};
+use crate::executor::request_reader::{ChunkBuffer, ChunkCursor};
 
 /// The arguments of one call of [`Session::advance`](crate::native::session::Session::advance).
 pub(crate) struct AdvanceContext<'t, X> {
     pub(crate) executor: &'t X,
-    pub(crate) scratch: &'t mut WindowBuffer,
+    pub(crate) scratch: &'t mut ChunkBuffer,
     pub(crate) out: &'t mut SendBuffer,
     /// About how many bytes of answers are produced before they are written to the socket.
     pub(crate) bytes: usize,
@@ -72,12 +72,12 @@ impl ResponseWriter {
         &mut self,
         context: &mut AdvanceContext<'_, X>,
         body: &[u8],
-        cursor: &mut WindowCursor,
+        cursor: &mut ChunkCursor,
         head: FrameHeader,
         resumption: Option<&X::Resumption>,
         is_last: impl FnOnce() -> bool,
     ) -> Result<StopReason, Malformed> {
-        let mut window = context.scratch.take();
+        let mut chunk = context.scratch.take();
         let (clock, frame_bytes, executor) = (self.clock, context.frame_bytes(), context.executor);
         let fresh = || resumption.and_then(|resumption| executor.freshness(resumption));
         let answer_bytes_max = context.limit.bytes_max;
@@ -105,18 +105,18 @@ impl ResponseWriter {
                 }
             } else {
                 let start = *cursor;
-                window.clear();
-                cursor.fill(executor, body, &mut window)?;
-                if window.is_empty() && !cursor.is_held() {
+                chunk.clear();
+                cursor.fill(executor, body, &mut chunk)?;
+                if chunk.is_empty() && !cursor.is_held() {
                     self.ruled_out += finish(writer, is_last(), head, clock, fresh());
                     break StopReason::End;
                 }
                 let counters = &mut self.counters;
                 let applied = match resumption {
-                    None => executor.apply(&window, &mut writer, counters),
-                    Some(resumption) => executor.resume(resumption, &window, &mut writer, counters),
+                    None => executor.apply(&chunk, &mut writer, counters),
+                    Some(resumption) => executor.resume(resumption, &chunk, &mut writer, counters),
                 };
-                let fits = applied == window.len();
+                let fits = applied == chunk.len();
                 if !fits {
                     *cursor = start;
                     cursor.skip(body, applied)?;
@@ -140,7 +140,7 @@ impl ResponseWriter {
                 .withholding_above(answer_bytes_max);
             }
         };
-        context.scratch.give_back(window);
+        context.scratch.give_back(chunk);
         Ok(stop)
     }
 

@@ -5,7 +5,7 @@
 //! space that it was given for output.
 //!
 //! A request frame is validated whole before any of its operations is applied. Then its operations go to the executor
-//! in windows, and each answer is written directly into the send buffer. Between two calls the session keeps a
+//! in chunks, and each answer is written directly into the send buffer. Between two calls the session keeps a
 //! position in a frame, never a lock and never a value. A get is executed when its answer fits.
 //!
 //! A group that the executor defers is [pending](crate::executor::pending). When it is completed, its answers are sent in frames
@@ -27,8 +27,8 @@ use crate::budget::answer_limit::AnswerLimit;
 use crate::budget::connection_limit::{TooManyConnections, may_use_reserve};
 use crate::executor::admin_api::is_admin_request;
 use crate::executor::pending::{Completion, PendingGroupData, PendingGroups};
-pub use crate::executor::request_reader::WindowBuffer;
-use crate::executor::request_reader::WindowCursor;
+pub use crate::executor::request_reader::ChunkBuffer;
+use crate::executor::request_reader::ChunkCursor;
 use crate::executor::{Executor, Group};
 use crate::native::handshake::HandshakeResult;
 pub use crate::native::handshake::ServerIdentity;
@@ -95,7 +95,7 @@ pub struct Session<R = ()> {
 struct CurrentFrame {
     id: u64,
     last: bool,
-    cursor: WindowCursor,
+    cursor: ChunkCursor,
     /// See [`Executor::returned_bytes`].
     returned_bytes: usize,
 }
@@ -104,7 +104,7 @@ struct CurrentFrame {
 #[derive(Debug)]
 enum CompletedGroup<R> {
     Answered(PendingGroupData<R>, AnswerBuffer, AnswerBufferCursor),
-    Resumed(PendingGroupData<R>, R, WindowCursor),
+    Resumed(PendingGroupData<R>, R, ChunkCursor),
 }
 
 /// The result of one step of a session.
@@ -255,7 +255,7 @@ impl<R: Send + 'static> Session<R> {
     pub fn advance(
         &mut self,
         executor: &impl Executor<Resumption = R>,
-        scratch: &mut WindowBuffer,
+        scratch: &mut ChunkBuffer,
         input: &mut ReceiveBuffer,
         out: &mut SendBuffer,
         bytes: usize,
@@ -432,7 +432,7 @@ impl<R: Send + 'static> Session<R> {
         Ok(CurrentFrame {
             id: frame.id,
             last: frame.last,
-            cursor: WindowCursor::of_frame(&frame, first_group, self.peer.rights()),
+            cursor: ChunkCursor::of_frame(&frame, first_group, self.peer.rights()),
             returned_bytes: returned_bytes.min(EXPECTED_BYTES_MAX),
         })
     }
@@ -521,7 +521,7 @@ impl<R: Send + 'static> Session<R> {
                 Ok(Some(CompletedGroup::Answered(taken, kept, cursor)))
             }
             Some(Completion::Resumed(taken, resumption)) => {
-                let cursor = WindowCursor::of_group(&taken.group());
+                let cursor = ChunkCursor::of_group(&taken.group());
                 Ok(Some(CompletedGroup::Resumed(taken, resumption, cursor)))
             }
             Some(Completion::Abandoned(request)) => Err(ProtocolError::Abandoned(request)),

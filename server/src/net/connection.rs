@@ -44,7 +44,7 @@ use crate::budget::connection_limit::{OpenConnection, TooManyConnections};
 use crate::budget::socket_buffer::SocketBuffer;
 use crate::budget::{ANSWER_BUFFER_BYTES_MAX, Budget, Charge};
 use crate::executor::commit_wait::{CommitWait, LogPosition};
-use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
+use crate::native::session::{ChunkBuffer, Progress, ServerIdentity};
 use crate::net::dyn_executor::DynExecutor;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
 use protocol::Protocol;
@@ -74,8 +74,8 @@ pub(crate) struct ThreadContext<X: ?Sized> {
     pub(crate) redis_buffers: OutputBuffers<crate::resp::Bytes>,
     #[cfg(feature = "resp")]
     pub(crate) redis_state: Arc<crate::resp::ServerState>,
-    /// The buffer for windows of operations, empty between two uses.
-    pub(crate) scratch: Cell<WindowBuffer>,
+    /// The buffer for engine chunks, empty between two uses.
+    pub(crate) scratch: Cell<ChunkBuffer>,
     /// [`Config::idle_timeout`](crate::config::Config::idle_timeout).
     pub(crate) time_limit: Duration,
     pub(crate) shutdown: watch::Receiver<bool>,

@@ -1,7 +1,7 @@
 //! An executor as a trait object, so that connections are not compiled for each executor.
 //!
 //! [`Executor`]'s methods that execute operations are generic over the receiver of the answers. [`DynExecutor`] and its supertraits
-//! have one method for each of the server's receivers. A call takes at least a window, so dispatch stays static in the loops
+//! have one method for each of the server's receivers. A call takes at least an engine chunk, so dispatch stays static in the loops
 //! over operations.
 
 use batchkv_protocol::{ReceiveBuffer, SendBuffer};
@@ -11,7 +11,7 @@ use crate::dispatch::batch_executor::BatchExecutor as OtherProtocols;
 use crate::executor::Executor;
 #[cfg(not(feature = "dispatch"))]
 use crate::executor::Executor as OtherProtocols;
-use crate::native::session::{Progress, Session, WindowBuffer};
+use crate::native::session::{ChunkBuffer, Progress, Session};
 #[cfg(feature = "resp")]
 use crate::resp::RedisExecutor as OtherProtocols;
 
@@ -21,7 +21,7 @@ pub(crate) trait DynExecutor: OtherProtocols {
     fn advance_native(
         &self,
         session: &mut Session<Self::Resumption>,
-        scratch: &mut WindowBuffer,
+        scratch: &mut ChunkBuffer,
         input: &mut ReceiveBuffer,
         out: &mut SendBuffer,
         bytes: usize,
@@ -32,7 +32,7 @@ impl<X: Executor> DynExecutor for X {
     fn advance_native(
         &self,
         session: &mut Session<Self::Resumption>,
-        scratch: &mut WindowBuffer,
+        scratch: &mut ChunkBuffer,
         input: &mut ReceiveBuffer,
         out: &mut SendBuffer,
         bytes: usize,

@@ -11,7 +11,7 @@ use crate::budget::answer_limit::AnswerLimit;
 use crate::budget::buffers::OutputBuffers;
 use crate::config::{Config, RedisConfig};
 use crate::executor::member_api::MemberApi;
-use crate::native::session::{Progress, WindowBuffer};
+use crate::native::session::{ChunkBuffer, Progress};
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::Protocol;
 use crate::net::dyn_executor::DynExecutor;
@@ -107,7 +107,7 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X> {
     fn advance(
         &mut self,
         executor: &X,
-        scratch: &mut WindowBuffer,
+        scratch: &mut ChunkBuffer,
         input: &mut Bytes,
         out: &mut Bytes,
         bytes: usize,

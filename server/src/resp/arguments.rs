@@ -9,7 +9,7 @@ use super::operation_maker::Action;
 use super::parse::{self, Fault};
 use super::reply_tag::{Format, ReplyTag};
 
-/// A command whose name has been read, and its arguments in part. It is small, because a window notes it for each operation.
+/// A command whose name has been read, and its arguments in part. It is small, because an engine chunk notes it for each operation.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LongCommand {
     kind: LongKind,

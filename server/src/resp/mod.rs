@@ -1,7 +1,7 @@
 //! The protocol of Redis' clients: RESP2, RESP3 and inline commands.
 //!
 //! ```text
-//!  input -+- get_and_set  plain GET and SET ------------+-> window -> dispatch::Pipeline -> answers -> replies
+//!  input -+- get_and_set  plain GET and SET ------------+-> chunk --> dispatch::Pipeline -> answers -> replies
 //!         +- arguments    MGET, MSET, DEL, EXISTS ------+
 //!         +- strings      one operation for a command --'
 //!         +- scripts, transaction, rare commands -> key_queues -> buffered_record, lua -+-> dispatch::Store, in a task
@@ -27,6 +27,7 @@ mod client_counters;
 mod commands;
 mod connection_commands;
 mod database;
+mod engine_chunk;
 mod get_and_set;
 mod glob;
 mod info;
@@ -50,7 +51,6 @@ mod session;
 mod strings;
 mod task;
 mod transaction;
-mod window;
 
 pub use bytes::Bytes;
 #[cfg(feature = "fuzzing")]

@@ -1,4 +1,4 @@
-//! Makes the operations of a window. They borrow the input, except for updates and for keys with a database's prefix.
+//! Makes the operations of a chunk. They borrow the input, except for updates and for keys with a database's prefix.
 
 use std::mem;
 
@@ -7,7 +7,7 @@ use batchkv_protocol::{Key, Operation};
 
 use super::database::Database;
 
-/// A window ends after this many copied bytes. The memory of a longer copy is not kept.
+/// A chunk ends after this many copied bytes. The memory of a longer copy is not kept.
 const COPIED_BYTES_MAX: usize = 16 << 10;
 
 /// An operation without its key.
@@ -19,7 +19,7 @@ pub(super) enum Action<'a> {
     Update(Update<'a>),
 }
 
-/// The memory for the copies of one window.
+/// The memory for the copies of one chunk.
 #[derive(Default)]
 pub(super) struct CopyBuffers {
     copies: Vec<u8>,
@@ -46,7 +46,7 @@ impl CopyBuffers {
 pub(super) struct OperationMaker<'a> {
     pub(super) database: Database,
     spare: &'a mut [u8],
-    /// A copy that does not fit the spare bytes stays here. Its operation then has this buffer, and is the window's last.
+    /// A copy that does not fit the spare bytes stays here. Its operation then has this buffer, and is the chunk's last.
     encoded: Option<&'a mut Vec<u8>>,
 }
 

@@ -1,9 +1,9 @@
-//! A connection's operations, from their windows to their replies. They keep their order.
+//! A connection's operations, from their chunks to their replies. They keep their order.
 
 use std::sync::Arc;
 
 use batchkv_protocol::partition_map::Partitioning;
-use batchkv_store::WindowOperation;
+use batchkv_store::ChunkOperation;
 
 use super::answers::{ReplySink, Tally};
 use super::replies::Replies;
@@ -39,18 +39,15 @@ impl<X: RedisExecutor + ?Sized> Operations<X> {
     /// Returns the number of operations for which pipeline and replies had space.
     pub(super) fn submit(
         &mut self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         replies: &mut Replies<'_>,
     ) -> usize {
-        if window.is_empty() {
+        if chunk.is_empty() {
             return 0;
         }
         let tally = &mut self.tally;
-        self.pipeline.submit(
-            X::apply_for_redis,
-            window,
-            &mut ReplySink { replies, tally },
-        )
+        self.pipeline
+            .submit(X::apply_for_redis, chunk, &mut ReplySink { replies, tally })
     }
 
     /// Answers all operations, as far as possible.

@@ -9,14 +9,14 @@
 //!
 //! A command such as `SCAN` starts its task from `Reading`, when nothing is pending. Any [`Phase`] can become `Ended`.
 //!
-//! `window_reader` reads the commands that consist of operations, and `input` all others. [`InputState`] is the position within one.
+//! `chunk_reader` reads the commands that consist of operations, and `input` all others. [`InputState`] is the position within one.
 //! `execute` sends each whole command of `input` on its way.
 
+mod chunk_reader;
 mod execute;
 mod input;
 mod other_members;
 mod server_commands;
-mod window_reader;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use super::task::Task;
 use super::transaction::{Transaction, Watch};
 use crate::budget::answer_limit::{AnswerLimit, SHORT_BYTES_MAX};
 use crate::dispatch::{Dispatcher, Drained};
-use crate::native::session::{Progress, ServerIdentity, WindowBuffer};
+use crate::native::session::{ChunkBuffer, Progress, ServerIdentity};
 use crate::resp::redis_executor::RedisExecutor;
 use crate::stats::Stats;
 
@@ -124,7 +124,7 @@ enum Step {
 /// The arguments of one call of [`Session::advance`].
 struct AdvanceContext<'t, 'o, X: ?Sized> {
     executor: &'t X,
-    scratch: &'t mut WindowBuffer,
+    scratch: &'t mut ChunkBuffer,
     replies: Replies<'o>,
     /// Tasks that have ended in this call.
     tasks: usize,
@@ -261,7 +261,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         self.operations.pipeline.counters()
     }
 
-    /// Commands so far. Each window of a command's arguments counts as well, so the number grows while the command is
+    /// Commands so far. Each chunk of a command's arguments counts as well, so the number grows while the command is
     /// making progress.
     #[must_use]
     pub fn frames(&self) -> u64 {
@@ -289,7 +289,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
     pub fn advance(
         &mut self,
         executor: &X,
-        scratch: &mut WindowBuffer,
+        scratch: &mut ChunkBuffer,
         input: &mut Bytes,
         out: &mut Bytes,
         bytes: usize,

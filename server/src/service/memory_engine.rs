@@ -3,8 +3,8 @@
 use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{AnswerSink, Counters, Key, Refusal};
 use batchkv_store::{
-    Dashmap, Delegate, DiskEngine, EarliestDeadline, Engine, ExportCursor, Exportable, KeyPage,
-    Keyspace, KeyspaceCounter, MemoryUse, OutOfMemory, Partitioned, Usage, WindowOperation,
+    ChunkOperation, Dashmap, Delegate, DiskEngine, EarliestDeadline, Engine, ExportCursor,
+    Exportable, KeyPage, Keyspace, KeyspaceCounter, MemoryUse, OutOfMemory, Partitioned, Usage,
 };
 
 #[allow(clippy::large_enum_variant, reason = "a server has one")]
@@ -40,22 +40,22 @@ impl Engine for MemoryEngine {
     #[inline]
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        forward!(self.apply(window, answers, counters))
+        forward!(self.apply(chunk, answers, counters))
     }
 
     #[inline]
     fn apply_with<A: AnswerSink>(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
-        forward!(self.apply_with(window, answers, counters, delegate))
+        forward!(self.apply_with(chunk, answers, counters, delegate))
     }
 
     #[inline]
@@ -70,8 +70,8 @@ impl Engine for MemoryEngine {
     }
 
     #[inline]
-    fn prefetch(&self, window: &[WindowOperation<'_>]) {
-        forward!(self.prefetch(window))
+    fn prefetch(&self, chunk: &[ChunkOperation<'_>]) {
+        forward!(self.prefetch(chunk))
     }
 
     fn usage(&self) -> Usage {

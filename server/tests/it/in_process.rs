@@ -12,7 +12,7 @@ use batchkv_protocol::{Answer, AnswerFrame, AnswerSink, Control, Counters, Parti
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::net::listeners::Listeners;
 use batchkv_server::stats::Snapshot;
-use batchkv_store::{Dashmap, Engine, Usage, WindowOperation};
+use batchkv_store::{ChunkOperation, Dashmap, Engine, Usage};
 use tokio::sync::oneshot;
 
 /// Runs `client` against a server on `listener`. Then stops the server, which must not drop a connection, and returns
@@ -78,13 +78,13 @@ struct Faulty(Dashmap);
 impl Engine for Faulty {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let bad = |placed: &WindowOperation<'_>| placed.operation.key().bytes() == b"bad";
-        assert!(!window.iter().any(bad), "the test's own panic");
-        self.0.apply(window, answers, counters)
+        let bad = |placed: &ChunkOperation<'_>| placed.operation.key().bytes() == b"bad";
+        assert!(!chunk.iter().any(bad), "the test's own panic");
+        self.0.apply(chunk, answers, counters)
     }
 
     fn usage(&self) -> Usage {
@@ -120,11 +120,11 @@ struct Pausing {
 impl Engine for Pausing {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        for placed in window {
+        for placed in chunk {
             let operations = self.operations.fetch_add(1, Relaxed);
             if placed.operation.key().bytes() == b"pause" {
                 self.operations.store(0, Relaxed);
@@ -134,7 +134,7 @@ impl Engine for Pausing {
                 self.before_quiet.store(operations, Relaxed);
             }
         }
-        self.engine.apply(window, answers, counters)
+        self.engine.apply(chunk, answers, counters)
     }
 
     fn usage(&self) -> Usage {

@@ -14,7 +14,7 @@ use batchkv_protocol::limits::BUFFER_BYTES_MAX;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, PartitionMap};
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::net::listeners::{Listeners, ProtocolKind};
-use batchkv_store::{Dashmap, Engine, Partitioned, Usage, WindowOperation};
+use batchkv_store::{ChunkOperation, Dashmap, Engine, Partitioned, Usage};
 use batchkv_workload::history::{self, Action, Event, Violation};
 use batchkv_workload::random::Random;
 use tokio::sync::oneshot;
@@ -283,11 +283,11 @@ impl<L: Fn(Operation<'_>) -> Option<Lie> + Send + Sync + 'static> Faulty<L> {
 impl<L: Fn(Operation<'_>) -> Option<Lie> + Send + Sync + 'static> Engine for Faulty<L> {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let mut fits = |placed: &WindowOperation<'_>| match (self.lie)(placed.operation) {
+        let mut fits = |placed: &ChunkOperation<'_>| match (self.lie)(placed.operation) {
             None => self.engine.apply(&[*placed], answers, counters) == 1,
             Some(Lie::Stored) => {
                 let fits = answers.answer(placed.position, Answer::Stored);
@@ -301,8 +301,8 @@ impl<L: Fn(Operation<'_>) -> Option<Lie> + Send + Sync + 'static> Engine for Fau
                 fits
             }
         };
-        let refused = window.iter().position(|placed| !fits(placed));
-        refused.unwrap_or(window.len())
+        let refused = chunk.iter().position(|placed| !fits(placed));
+        refused.unwrap_or(chunk.len())
     }
 
     fn usage(&self) -> Usage {

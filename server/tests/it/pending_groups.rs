@@ -18,8 +18,8 @@ use batchkv_server::config::Config;
 use batchkv_server::executor::pending::PendingGroup;
 use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, Group, GroupDecision, ImmediateExecutor};
-use batchkv_server::native::session::WindowBuffer;
-use batchkv_store::{Dashmap, Usage, WindowOperation};
+use batchkv_server::native::session::ChunkBuffer;
+use batchkv_store::{ChunkOperation, Dashmap, Usage};
 use batchkv_workload::random::Random;
 
 /// The outcomes of a group's writes, by operation. The other operations are executed when the group is resumed.
@@ -52,11 +52,11 @@ impl Executor for Later {
 
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.store.apply(window, answers, counters)
+        self.store.apply(chunk, answers, counters)
     }
 
     fn returned_bytes<'a>(&self, groups: impl Iterator<Item = Group<'a>>) -> usize {
@@ -73,17 +73,16 @@ impl Executor for Later {
     fn resume(
         &self,
         outcomes: &Outcomes,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let fits = |placed: &&WindowOperation<'_>| match outcomes
-            .get(placed.position.operation as usize)
-        {
-            Some(Some(answer)) => answers.answer(placed.position, *answer),
-            _ => self.apply(&[**placed], answers, counters) == 1,
-        };
-        window.iter().take_while(fits).count()
+        let fits =
+            |placed: &&ChunkOperation<'_>| match outcomes.get(placed.position.operation as usize) {
+                Some(Some(answer)) => answers.answer(placed.position, *answer),
+                _ => self.apply(&[**placed], answers, counters) == 1,
+            };
+        chunk.iter().take_while(fits).count()
     }
 
     fn usage(&self) -> Usage {
@@ -121,7 +120,7 @@ fn execute(store: &ImmediateExecutor<Dashmap>, group: &Parked) -> (AnswerBuffer,
     let (mut kept, mut counters) = (AnswerBuffer::new(usize::MAX), Counters::default());
     let all = store.execute(
         &group.group(),
-        &mut WindowBuffer::default(),
+        &mut ChunkBuffer::default(),
         &mut kept,
         &mut counters,
     );
@@ -247,7 +246,7 @@ fn a_group_resumes_with_the_outcomes_of_its_writes() {
             operation,
         };
         let partition = group.group().header.partition;
-        let placed = WindowOperation {
+        let placed = ChunkOperation {
             position,
             partition,
             operation: written,

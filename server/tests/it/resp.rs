@@ -6,7 +6,7 @@ use batchkv_protocol::PartitionMap;
 use batchkv_server::dispatch::Dispatcher;
 use batchkv_server::executor::ImmediateExecutor;
 use batchkv_server::executor::shared_map::SharedMap;
-use batchkv_server::native::session::{Progress, WindowBuffer};
+use batchkv_server::native::session::{ChunkBuffer, Progress};
 use batchkv_server::resp::{Bytes, Session};
 use batchkv_server::stats::Stats;
 use batchkv_store::Dashmap;
@@ -17,7 +17,7 @@ use proptest::prelude::*;
 struct Bench {
     executor: Arc<ImmediateExecutor<Dashmap>>,
     session: Session<ImmediateExecutor<Dashmap>>,
-    scratch: WindowBuffer,
+    scratch: ChunkBuffer,
     input: Bytes,
     out: Bytes,
     replied: Vec<u8>,
@@ -42,7 +42,7 @@ impl Bench {
                 Arc::new(Stats::new(1)),
             ),
             executor,
-            scratch: WindowBuffer::default(),
+            scratch: ChunkBuffer::default(),
             input: Bytes::default(),
             out: Bytes::default(),
             replied: Vec::new(),
@@ -107,7 +107,7 @@ fn encode_line(line: &str) -> Vec<u8> {
     encode(&line.split(' ').map(Vec::from).collect::<Vec<_>>())
 }
 
-/// A command that consists of operations. Long keys and values fill the buffer for a window's copies, or exceed it.
+/// A command that consists of operations. Long keys and values fill the buffer for a chunk's copies, or exceed it.
 fn command_of_operations() -> impl Strategy<Value = Vec<u8>> {
     let lines = [
         "GET k",
@@ -170,10 +170,10 @@ proptest! {
         prop_assert!(!split.session.is_mid_command() && split.input.held().is_empty());
     }
 
-    /// A transaction executes its commands on another path, which has no windows.
+    /// A transaction executes its commands on another path, which has no chunks.
     #[test]
     #[ignore = "full tier"]
-    fn windows_reply_as_transactions_do(
+    fn chunks_reply_as_transactions_do(
         commands in vec(command_of_operations(), 1..100),
         database in 0..2,
         piece_bytes in prop_oneof![1..40_usize, 40..100_000_usize],
@@ -182,17 +182,17 @@ proptest! {
         let select = encode_line(&format!("SELECT {database}"));
         let commands_count = commands.len();
         let commands = commands.concat();
-        let mut windows = Bench::new();
-        windows.feed(&select, limit);
-        windows.replied.clear();
+        let mut chunks = Bench::new();
+        chunks.feed(&select, limit);
+        chunks.replied.clear();
         for piece in commands.chunks(piece_bytes) {
-            prop_assert_eq!(windows.feed(piece, limit), Progress::Idle);
+            prop_assert_eq!(chunks.feed(piece, limit), Progress::Idle);
         }
         let mut transaction = Bench::new();
         transaction.feed(&[select, encode_line("MULTI"), commands].concat(), limit);
         transaction.replied.clear();
         transaction.feed(&encode_line("EXEC"), limit);
-        let replied = format!("*{commands_count}\r\n{}", without_ids(&windows.replied));
+        let replied = format!("*{commands_count}\r\n{}", without_ids(&chunks.replied));
         prop_assert_eq!(replied, without_ids(&transaction.replied));
     }
 

@@ -17,7 +17,7 @@ use batchkv_protocol::{
 use batchkv_server::budget::Budget;
 use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, ImmediateExecutor};
-use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
+use batchkv_server::native::session::{ChunkBuffer, Progress, ServerIdentity, Session};
 use batchkv_store::Dashmap;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -33,7 +33,7 @@ struct Bench {
     session: Session,
     map: Arc<SharedMap>,
     executor: ImmediateExecutor<Dashmap>,
-    scratch: WindowBuffer,
+    scratch: ChunkBuffer,
     input: ReceiveBuffer,
     out: SendBuffer,
     /// Everything that the session has sent.
@@ -77,7 +77,7 @@ impl Bench {
             session: Session::new(identity, Arc::new(Budget::new(BUFFER_BYTES_MAX))),
             map,
             executor,
-            scratch: WindowBuffer::default(),
+            scratch: ChunkBuffer::default(),
             input: ReceiveBuffer::default(),
             out: SendBuffer::default(),
             sent: Vec::new(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use batchkv_server::dispatch::Dispatcher;
 use batchkv_server::executor::Executor;
 use batchkv_server::executor::commit_wait::ReleaseDecision;
-use batchkv_server::native::session::{Progress, WindowBuffer};
+use batchkv_server::native::session::{ChunkBuffer, Progress};
 use batchkv_server::resp::{Bytes, Session};
 use batchkv_server::stats::Stats;
 use tokio::sync::oneshot;
@@ -58,7 +58,7 @@ async fn serve<X: Executor>(
     mut input: Bytes,
     pause: Duration,
 ) -> Vec<u8> {
-    let mut scratch = WindowBuffer::default();
+    let mut scratch = ChunkBuffer::default();
     let mut replies = Vec::new();
     loop {
         let mut out = Bytes::default();

@@ -19,7 +19,7 @@ use batchkv_server::budget::Budget;
 use batchkv_server::dispatch::{Dispatcher, Store as _};
 use batchkv_server::executor::replicated::{Member, ReplicatedExecutor, Resumption};
 use batchkv_server::executor::shared_map::SharedMap;
-use batchkv_server::native::session::{Progress, ServerIdentity, Session, WindowBuffer};
+use batchkv_server::native::session::{ChunkBuffer, Progress, ServerIdentity, Session};
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_simulation::net::{Listener, Stream};
 use batchkv_simulation::stall;
@@ -185,7 +185,7 @@ impl Server {
         Connection {
             session: Session::new(identity.clone(), budget.clone()),
             service: Rc::clone(&self.service),
-            scratch: WindowBuffer::default(),
+            scratch: ChunkBuffer::default(),
             input: ReceiveBuffer::default(),
         }
     }
@@ -195,7 +195,7 @@ impl Server {
 pub(crate) struct Connection {
     session: Session<Resumption<Store>>,
     service: Rc<Service>,
-    scratch: WindowBuffer,
+    scratch: ChunkBuffer,
     input: ReceiveBuffer,
 }
 
@@ -242,7 +242,7 @@ async fn serve(mut stream: Stream, service: &Service) -> io::Result<()> {
     let mut session = Session::new(service.identity.clone(), service.budget.clone());
     let mut maps = service.identity.map.subscribe();
     let (mut input, mut out) = (ReceiveBuffer::default(), SendBuffer::default());
-    let mut scratch = WindowBuffer::default();
+    let mut scratch = ChunkBuffer::default();
     loop {
         stall(BUSY_ONE_IN, BUSY_TIME_MAX).await;
         let executor = &*service.executor;

@@ -356,12 +356,14 @@ impl SimCluster {
         let dark =
             now.filter(|(machine, outages)| before.get(*machine).copied().unwrap_or(0) < *outages);
         let majority = self.replicas.get() as usize / 2 + 1;
-        let window = match sync_policy() {
+        let unsynced_time = match sync_policy() {
             SyncPolicy::Always => return None,
             SyncPolicy::Interval(time) => time + SYNC_LATE_MAX,
             SyncPolicy::None => Duration::MAX,
         };
-        let since = Instant::now().checked_sub(window).unwrap_or(self.began);
+        let since = Instant::now()
+            .checked_sub(unsynced_time)
+            .unwrap_or(self.began);
         (dark.count() >= majority).then_some(since.max(self.began))
     }
 

@@ -1,4 +1,4 @@
-//! The format of a single server's log records, which have a window's writes, and of its checkpoint blocks.
+//! The format of a single server's log records, which have an engine chunk's writes, and of its checkpoint blocks.
 //!
 //! ```text
 //! record, block := row .. row

@@ -2,8 +2,8 @@
 
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
-    Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
-    WindowOperation, answer_delete, answer_put,
+    ChunkOperation, Delegate, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly,
+    Usage, answer_delete, answer_put,
 };
 use crate::keyspace::{CountedRecord, Keyspace, KeyspaceCounter};
 use crate::read_versions::{self, ReadVersionBytes};
@@ -97,7 +97,7 @@ impl Dashmap {
 
     fn get<A: AnswerSink>(
         &self,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         key: &[u8],
         answers: &mut A,
         counters: &mut Counters,
@@ -232,22 +232,22 @@ fn read_version_bytes(record: Record<'_>) -> u64 {
 impl Engine for Dashmap {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.apply_with(window, answers, counters, &mut PlainOnly { now: 0 })
+        self.apply_with(chunk, answers, counters, &mut PlainOnly { now: 0 })
     }
 
     fn apply_with<A: AnswerSink>(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
-        let mut fits = |placed: &WindowOperation<'_>| {
-            let WindowOperation {
+        let mut fits = |placed: &ChunkOperation<'_>| {
+            let ChunkOperation {
                 partition,
                 position,
                 ..
@@ -268,10 +268,10 @@ impl Engine for Dashmap {
                 }
             }
         };
-        window
+        chunk
             .iter()
             .position(|placed| !fits(placed))
-            .unwrap_or(window.len())
+            .unwrap_or(chunk.len())
     }
 
     fn modify<'b>(

@@ -6,12 +6,12 @@ use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Position, Refusal};
 use std::io;
 
-/// The most operations in a window: enough for their cache misses to overlap. Windows of 32 or fewer are slower.
-pub const WINDOW_OPERATIONS: usize = 64;
+/// The most operations in a chunk: enough for their cache misses to overlap. Chunks of 32 or fewer are slower.
+pub const CHUNK_OPERATIONS: usize = 64;
 
-/// One operation of a window, and its place in its request.
+/// One operation of a chunk, and its place in its request.
 #[derive(Debug, Clone, Copy)]
-pub struct WindowOperation<'a> {
+pub struct ChunkOperation<'a> {
     /// The place in the request that the answer belongs to.
     pub position: Position,
     /// The key's partition: the group's header names it, and validation has checked it.
@@ -20,7 +20,7 @@ pub struct WindowOperation<'a> {
     pub operation: Operation<'a>,
 }
 
-impl<'a> WindowOperation<'a> {
+impl<'a> ChunkOperation<'a> {
     /// An operation that no request has numbered. Its answer gets the position `number` in group 0.
     #[inline]
     #[must_use]
@@ -47,13 +47,13 @@ pub struct Usage {
     pub memory_bytes: u64,
 }
 
-/// A concurrent map from keys to values that executes windows of operations.
+/// A concurrent map from keys to values that executes chunks of operations.
 ///
-/// Each operation is atomic and linearizable per key, and takes effect within the call that applies it. Operations of one window
-/// on the same key take effect in order. A window as a whole is not atomic. Any number of threads may apply windows at the same
+/// Each operation is atomic and linearizable per key, and takes effect within the call that applies it. Operations of one chunk
+/// on the same key take effect in order. A chunk as a whole is not atomic. Any number of threads may apply chunks at the same
 /// time, also to the same partitions.
 pub trait Engine: Send + Sync + 'static {
-    /// Applies `window` in order and passes each answer to `answers`. It stops before the first operation whose answer has no
+    /// Applies `chunk` in order and passes each answer to `answers`. It stops before the first operation whose answer has no
     /// space there, without applying that operation. Returns the number of applied operations. Counts executed and refused
     /// operations in `counters`.
     ///
@@ -61,7 +61,7 @@ pub trait Engine: Send + Sync + 'static {
     /// partitions that the engine was created for. The call ignores deadlines, and refuses updates and listings.
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize
@@ -71,7 +71,7 @@ pub trait Engine: Send + Sync + 'static {
     /// As [`apply`](Self::apply), but `delegate` executes updates, listings, and gets of expired records.
     fn apply_with<A: AnswerSink>(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
@@ -80,7 +80,7 @@ pub trait Engine: Send + Sync + 'static {
         Self: Sized,
     {
         let _ = delegate;
-        self.apply(window, answers, counters)
+        self.apply(chunk, answers, counters)
     }
 
     /// Locks the key, passes its record to `decide`, and applies the effect. The value is a copy in `buffer`. `decide` must not call
@@ -102,15 +102,15 @@ pub trait Engine: Send + Sync + 'static {
         Err(Refusal::NoUpdates)
     }
 
-    /// Begins to load the records of at most one window into the processor's cache.
-    fn prefetch(&self, window: &[WindowOperation<'_>]) {
-        let _ = window;
+    /// Begins to load the records of at most one chunk into the processor's cache.
+    fn prefetch(&self, chunk: &[ChunkOperation<'_>]) {
+        let _ = chunk;
     }
 
     /// Counts the records and the memory; exact while no operation is being applied.
     fn usage(&self) -> Usage;
 
-    /// As [`Usage::memory_bytes`], and cheap enough for every window that writes. It may leave out free blocks that threads cache.
+    /// As [`Usage::memory_bytes`], and cheap enough for every chunk that writes. It may leave out free blocks that threads cache.
     fn memory_bytes(&self) -> u64 {
         self.live_bytes()
     }
@@ -121,7 +121,7 @@ pub trait Engine: Send + Sync + 'static {
     }
 
     /// The part of [`Usage::memory_bytes`] that holds records and tables, without the memory that is free for new records.
-    /// The call is cheap enough for every window that writes.
+    /// The call is cheap enough for every chunk that writes.
     fn live_bytes(&self) -> u64 {
         self.usage().memory_bytes
     }
@@ -153,15 +153,15 @@ impl MemoryUse {
     }
 }
 
-/// The part of a window that needs a clock, versions or a log. The engine holds no lock while the delegate executes.
+/// The part of a chunk that needs a clock, versions or a log. The engine holds no lock while the delegate executes.
 pub trait Delegate<A> {
     /// The time for deadlines, in milliseconds since 1970. The engine asks only when it meets a deadline.
     fn now(&mut self) -> u64;
 
-    /// Executes an update, a listing, or a get that has found an expired record. Returns `false` if the window ends before it.
+    /// Executes an update, a listing, or a get that has found an expired record. Returns `false` if the chunk ends before it.
     fn execute(
         &mut self,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
     ) -> bool;
@@ -188,7 +188,7 @@ impl<A: AnswerSink> Delegate<A> for PlainOnly {
 
     fn execute(
         &mut self,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
     ) -> bool {

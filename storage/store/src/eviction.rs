@@ -17,7 +17,7 @@ use batchkv_protocol::Key;
 use batchkv_protocol::limits::PARTITIONS_MAX;
 use batchkv_protocol::record::{Meta, Update, When};
 
-use crate::engine::{ExportCursor, Exportable, KeyPage, PackedKeys, WindowOperation};
+use crate::engine::{ChunkOperation, ExportCursor, Exportable, KeyPage, PackedKeys};
 use crate::memory_limit;
 use crate::shared_mutex::SharedMutex;
 use crate::use_scores::UseScores;
@@ -116,9 +116,9 @@ impl Evictor {
         self.progress.evicted.fetch_add(records, Relaxed);
     }
 
-    /// As [`count_use`](Self::count_use) for each key of a window. Their cache misses overlap.
-    pub fn count_uses(&self, window: &[WindowOperation<'_>]) {
-        self.scores.count_all(window);
+    /// As [`count_use`](Self::count_use) for each key of a chunk. Their cache misses overlap.
+    pub fn count_uses(&self, chunk: &[ChunkOperation<'_>]) {
+        self.scores.count_all(chunk);
     }
 
     /// Counts a read or a write. Returns `false` if the key is so hot that this changes nothing.

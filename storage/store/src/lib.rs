@@ -1,7 +1,7 @@
 //! The storage engines: the trait [`Engine`], and three types that implement it.
 //!
 //! ```text
-//!  window of operations -> Engine::apply -> AnswerSink: a response frame, or a buffer of answers
+//!  chunk of operations -> Engine::apply -> AnswerSink: a response frame, or a buffer of answers
 //!  an update            -> Delegate -> Engine::modify: the record under its lock, and an effect
 //!  a partition's records <- Exportable::export, import, clear: used to move and to save a partition
 //! ```
@@ -33,8 +33,8 @@ mod use_scores;
 pub use self::dashmap::Dashmap;
 pub use self::earliest_deadline::EarliestDeadline;
 pub use self::engine::{
-    Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, MemoryUse, OutOfMemory,
-    PackedKeys, PlainOnly, Usage, WINDOW_OPERATIONS, WindowOperation, answer_refused,
+    CHUNK_OPERATIONS, ChunkOperation, Delegate, DiskEngine, Engine, ExportCursor, Exportable,
+    KeyPage, MemoryUse, OutOfMemory, PackedKeys, PlainOnly, Usage, answer_refused,
 };
 pub use self::eviction::{EvictionPolicy, Evictor};
 pub use self::key_listing::KeyLister;

@@ -43,7 +43,7 @@ fn free_memory_beside(engine: &(impl Engine + ?Sized), max_bytes: u64, used: Mem
 }
 
 /// Whether the calling thread can use `wanted_bytes` of the [`free_memory_bytes`]. Free blocks that other threads cache count as used,
-/// up to a small part of the limit. So a full cache reads their counts once per page of victims, and not for each window.
+/// up to a small part of the limit. So a full cache reads their counts once per page of victims, and not for each engine chunk.
 #[must_use]
 pub(crate) fn has_free_memory(
     engine: &(impl Engine + ?Sized),

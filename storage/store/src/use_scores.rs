@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering::Relaxed};
 
 use batchkv_protocol::{Key, key_placement};
 
-use crate::engine::{WINDOW_OPERATIONS, WindowOperation};
+use crate::engine::{CHUNK_OPERATIONS, ChunkOperation};
 use crate::system::prefetch;
 
 /// What a use adds.
@@ -64,16 +64,16 @@ impl UseScores {
         raise(self.counters(key))
     }
 
-    pub(crate) fn count_all(&self, operations: &[WindowOperation<'_>]) {
-        for window in operations.chunks(WINDOW_OPERATIONS) {
-            let mut pairs = [[&self.lines[0].0[0]; 2]; WINDOW_OPERATIONS];
-            for (pair, placed) in pairs.iter_mut().zip(window) {
+    pub(crate) fn count_all(&self, operations: &[ChunkOperation<'_>]) {
+        for chunk in operations.chunks(CHUNK_OPERATIONS) {
+            let mut pairs = [[&self.lines[0].0[0]; 2]; CHUNK_OPERATIONS];
+            for (pair, placed) in pairs.iter_mut().zip(chunk) {
                 *pair = self.counters(placed.operation.key());
                 prefetch(slice::from_ref(pair[0]), 0);
             }
             // Drops the hot keys without a branch, which the processor could not predict.
             let mut cold = 0;
-            for number in 0..window.len() {
+            for number in 0..chunk.len() {
                 pairs[cold] = pairs[number];
                 cold += usize::from(lower(pairs[number]) < HOT);
             }

@@ -14,7 +14,7 @@ use batchkv_protocol::{
     Answer, AnswerFrame, AnswerWriter, Counters, Operation, Position, SendBuffer,
 };
 use batchkv_store::{
-    Engine, ExportCursor, Exportable, Partitioned, WindowOperation, shared_lock_acquisitions,
+    ChunkOperation, Engine, ExportCursor, Exportable, Partitioned, shared_lock_acquisitions,
 };
 use loom::sync::Arc;
 use loom::thread;
@@ -53,7 +53,7 @@ impl Store {
             group: 0,
             operation: 0,
         };
-        let placed = WindowOperation {
+        let placed = ChunkOperation {
             position,
             partition: 0,
             operation,

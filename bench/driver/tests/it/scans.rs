@@ -8,7 +8,7 @@ use crate::harness::{SMALL, Scratch, Server, client};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Found, Operation, Refusal, group_options};
 use batchkv_server::executor::pending::PendingGroup;
 use batchkv_server::executor::{Executor, Group, GroupDecision};
-use batchkv_store::{Usage, WindowOperation};
+use batchkv_store::{ChunkOperation, Usage};
 
 /// The fault in the answer to a scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,12 +51,12 @@ impl Executor for Ordered {
 
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
         let mut records = self.records.lock().unwrap();
-        for (done, placed) in window.iter().enumerate() {
+        for (done, placed) in chunk.iter().enumerate() {
             let key = placed.operation.key().to_vec();
             let answer = match (placed.operation, records.get(&key)) {
                 (Operation::Get { .. }, Some(value)) => Answer::Value(value),
@@ -77,7 +77,7 @@ impl Executor for Ordered {
                 }
             }
         }
-        window.len()
+        chunk.len()
     }
 
     fn scans(&self) -> bool {
@@ -116,11 +116,11 @@ impl Executor for Ordered {
     fn resume(
         &self,
         (): &(),
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.apply(window, answers, counters)
+        self.apply(chunk, answers, counters)
     }
 
     fn usage(&self) -> Usage {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use batchkv_protocol::record::{Effect, Record, parse_number};
 use batchkv_protocol::{AnswerSink, Counters, Key, Refusal};
-use batchkv_store::{Delegate, Engine, Partitioned, Usage, WindowOperation};
+use batchkv_store::{ChunkOperation, Delegate, Engine, Partitioned, Usage};
 use serde_json::Value;
 
 use crate::harness::{PARTITIONS, Scratch, Server, client, measure_with_two, reasons};
@@ -36,21 +36,21 @@ fn lying(lie: Lie) -> Server {
 impl Engine for Liar {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.store.apply(window, answers, counters)
+        self.store.apply(chunk, answers, counters)
     }
 
     fn apply_with<A: AnswerSink>(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
-        self.store.apply_with(window, answers, counters, delegate)
+        self.store.apply_with(chunk, answers, counters, delegate)
     }
 
     fn modify<'b>(

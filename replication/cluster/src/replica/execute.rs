@@ -1,4 +1,4 @@
-//! Executes writes on the engine, in windows of operations, so that their cache misses overlap.
+//! Executes writes on the engine, in engine chunks, so that their cache misses overlap.
 
 use super::snapshot::SnapshotCursors;
 use super::{ReplicaFault, ReplicaState};
@@ -11,7 +11,7 @@ use batchkv_protocol::record::{Effect, Record, UpdateAnswer, UpdateStatus, decid
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Position, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::{Engine, PlainOnly, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation, Engine, PlainOnly};
 
 /// The execution of one group's writes.
 pub(super) struct Execution<'e, E> {
@@ -20,7 +20,7 @@ pub(super) struct Execution<'e, E> {
     state: &'e mut ReplicaState,
     snapshots: &'e mut SnapshotCursors,
     value_bytes_max: &'e mut usize,
-    /// The values of a window's puts as they are stored, each with its version.
+    /// The values of a chunk's puts as they are stored, each with its version.
     values: Vec<u8>,
     /// The old and the computed value of an update.
     buffers: [Vec<u8>; 2],
@@ -54,16 +54,16 @@ impl<'e, E: Engine> Execution<'e, E> {
     pub(super) fn run(mut self, writes: &[Write<'_>]) -> Result<WriteOutcomes, ReplicaFault> {
         self.outcomes.reserve(writes.len());
         let runs = writes.chunk_by(|one, next| one.is_plain() == next.is_plain());
-        for window in runs.flat_map(|run| run.chunks(WINDOW_OPERATIONS)) {
-            if window[0].is_plain() {
-                self.execute(window)?;
+        for chunk in runs.flat_map(|run| run.chunks(CHUNK_OPERATIONS)) {
+            if chunk[0].is_plain() {
+                self.execute(chunk)?;
                 continue;
             }
-            let gets = window.iter().map(|write| Operation::Get {
+            let gets = chunk.iter().map(|write| Operation::Get {
                 key: write.key().into(),
             });
             self.engine.prefetch(&placed(self.partition, gets));
-            window.iter().try_for_each(|write| self.update(*write))?;
+            chunk.iter().try_for_each(|write| self.update(*write))?;
         }
         Ok(self.outcomes.into())
     }
@@ -114,7 +114,7 @@ impl<'e, E: Engine> Execution<'e, E> {
         applied.map_err(|_| ReplicaFault::OutOfMemory)
     }
 
-    /// Executes a window of plain writes, then adds them to the snapshots.
+    /// Executes a chunk of plain writes, then adds them to the snapshots.
     fn execute(&mut self, writes: &[Write<'_>]) -> Result<(), ReplicaFault> {
         self.add_versions(writes);
         let mut values = &self.values[..];
@@ -130,9 +130,9 @@ impl<'e, E: Engine> Execution<'e, E> {
                 _ => Operation::Get { key },
             }
         });
-        let (window, first) = (placed(self.partition, operations), self.outcomes.len());
-        run(self.engine, &window, self.state.time, &mut self.outcomes)?;
-        for (placed, outcome) in window.iter().zip(&mut self.outcomes[first..]) {
+        let (chunk, first) = (placed(self.partition, operations), self.outcomes.len());
+        run(self.engine, &chunk, self.state.time, &mut self.outcomes)?;
+        for (placed, outcome) in chunk.iter().zip(&mut self.outcomes[first..]) {
             match (&placed.operation, outcome) {
                 (Operation::Put { key, value }, WriteOutcome::Stored { version }) => {
                     *version = version_in(value)?.1;
@@ -151,7 +151,7 @@ impl<'e, E: Engine> Execution<'e, E> {
         Ok(())
     }
 
-    /// Assigns the versions of a window, and fills `values`.
+    /// Assigns the versions of a chunk, and fills `values`.
     fn add_versions(&mut self, writes: &[Write<'_>]) {
         let values = writes.iter().filter_map(Write::value);
         self.values.clear();
@@ -200,23 +200,23 @@ fn version_in(stored: &[u8]) -> Result<(&[u8], u64), ReplicaFault> {
     split(stored).ok_or(ReplicaFault::NoVersion)
 }
 
-/// A window of operations on `partition`.
+/// A chunk of operations on `partition`.
 pub(super) fn placed<'o>(
     partition: u32,
     operations: impl IntoIterator<Item = Operation<'o>>,
-) -> Vec<WindowOperation<'o>> {
-    let place = |(number, operation)| WindowOperation::ungrouped(number, partition, operation);
+) -> Vec<ChunkOperation<'o>> {
+    let place = |(number, operation)| ChunkOperation::ungrouped(number, partition, operation);
     operations.into_iter().enumerate().map(place).collect()
 }
 
-/// Executes a window, and appends an outcome for each operation. The engine knows no versions: they are 0 here, and values are
+/// Executes a chunk, and appends an outcome for each operation. The engine knows no versions: they are 0 here, and values are
 /// as they are stored.
 ///
 /// # Errors
 /// When the engine has refused a put.
 pub(super) fn run<E: Engine>(
     engine: &E,
-    window: &[WindowOperation<'_>],
+    chunk: &[ChunkOperation<'_>],
     now: u64,
     outcomes: &mut Vec<WriteOutcome>,
 ) -> Result<(), ReplicaFault> {
@@ -225,12 +225,12 @@ pub(super) fn run<E: Engine>(
         is_refused: false,
     };
     let applied = engine.apply_with(
-        window,
+        chunk,
         &mut answers,
         &mut Counters::default(),
         &mut PlainOnly { now },
     );
-    debug_assert_eq!(applied, window.len(), "every answer fits");
+    debug_assert_eq!(applied, chunk.len(), "every answer fits");
     match answers.is_refused {
         true => Err(ReplicaFault::OutOfMemory),
         false => Ok(()),

@@ -7,7 +7,7 @@ use crate::codec;
 use batchkv_protocol::Operation;
 use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::snapshot::{self, Expected, Part};
-use batchkv_store::{Exportable, WINDOW_OPERATIONS};
+use batchkv_store::{CHUNK_OPERATIONS, Exportable};
 use std::sync::Arc;
 
 /// Why a snapshot cannot be imported. The caller must clear the partition.
@@ -64,7 +64,7 @@ impl<E: Exportable> ReplicaImport<E> {
     pub fn take(&mut self, chunk: &[u8]) -> Result<(), ImportError> {
         let mut bytes = std::mem::take(&mut self.begun);
         bytes.extend_from_slice(chunk);
-        let mut window = Vec::new();
+        let mut engine_chunk = Vec::new();
         let mut at = 0;
         while let Some((part, part_bytes)) = snapshot::read(self.expected, &bytes[at..])? {
             at += part_bytes;
@@ -79,7 +79,7 @@ impl<E: Exportable> ReplicaImport<E> {
                     key,
                     stored,
                     deadline: 0,
-                } => window.push(Operation::Put {
+                } => engine_chunk.push(Operation::Put {
                     key: key.into(),
                     value: stored,
                 }),
@@ -88,10 +88,10 @@ impl<E: Exportable> ReplicaImport<E> {
                     stored,
                     deadline,
                 } => {
-                    self.store(&mut window)?;
+                    self.store(&mut engine_chunk)?;
                     self.store_expiring(key, stored, deadline)?;
                 }
-                Part::Removed { key } => window.push(Operation::Delete { key: key.into() }),
+                Part::Removed { key } => engine_chunk.push(Operation::Delete { key: key.into() }),
                 Part::End {
                     applied,
                     version,
@@ -107,11 +107,11 @@ impl<E: Exportable> ReplicaImport<E> {
                     });
                 }
             }
-            if window.len() == WINDOW_OPERATIONS {
-                self.store(&mut window)?;
+            if engine_chunk.len() == CHUNK_OPERATIONS {
+                self.store(&mut engine_chunk)?;
             }
         }
-        self.store(&mut window)?;
+        self.store(&mut engine_chunk)?;
         bytes.drain(..at);
         self.begun = bytes;
         Ok(())
@@ -147,9 +147,9 @@ impl<E: Exportable> ReplicaImport<E> {
             .map_err(|_| ImportError::OutOfMemory)
     }
 
-    fn store(&self, window: &mut Vec<Operation<'_>>) -> Result<(), ImportError> {
-        let window = placed(self.partition, window.drain(..));
-        let stored = run(&*self.engine, &window, 0, &mut Vec::new());
+    fn store(&self, engine_chunk: &mut Vec<Operation<'_>>) -> Result<(), ImportError> {
+        let engine_chunk = placed(self.partition, engine_chunk.drain(..));
+        let stored = run(&*self.engine, &engine_chunk, 0, &mut Vec::new());
         stored.map_err(|_| ImportError::OutOfMemory)
     }
 }

@@ -7,7 +7,7 @@ use batchkv_protocol::{
     Answer, AnswerBuffer, AnswerBufferCursor, AnswerSink, Counters, Operation, Position, Refusal,
 };
 use batchkv_store::KeyLister;
-use batchkv_store::{Dashmap, Engine, Exportable, Partitioned, WindowOperation};
+use batchkv_store::{ChunkOperation, Dashmap, Engine, Exportable, Partitioned};
 use proptest::collection::vec;
 use proptest::prelude::{ProptestConfig, any, proptest};
 use std::sync::Arc;
@@ -66,8 +66,8 @@ fn refused(_: &WriteOutcome) -> Answer<'static> {
     Answer::Refused(Refusal::UnknownFlag)
 }
 
-fn place<'o>((operation, one): (u32, &Operation<'o>)) -> WindowOperation<'o> {
-    WindowOperation {
+fn place<'o>((operation, one): (u32, &Operation<'o>)) -> ChunkOperation<'o> {
+    ChunkOperation {
         position: Position {
             group: GROUP,
             operation,
@@ -80,9 +80,9 @@ fn place<'o>((operation, one): (u32, &Operation<'o>)) -> WindowOperation<'o> {
 /// Executes the group directly, on an engine without versions.
 fn directly(engine: &impl Engine, operations: &[Operation<'_>]) -> (Kept, Counters) {
     let (mut kept, mut counters) = (Kept::default(), Counters::default());
-    let placed: Vec<WindowOperation<'_>> = (0..).zip(operations).map(place).collect();
-    for window in placed.chunks(64) {
-        engine.apply(window, &mut kept, &mut counters);
+    let placed: Vec<ChunkOperation<'_>> = (0..).zip(operations).map(place).collect();
+    for chunk in placed.chunks(64) {
+        engine.apply(chunk, &mut kept, &mut counters);
     }
     (kept, counters)
 }
@@ -120,7 +120,7 @@ fn replicated<E: Exportable>(
     if set.positions.len() == operations.len() {
         return handed_on(answer_writes(GROUP, written, refused));
     }
-    let placed: Vec<WindowOperation<'_>> = (0..).zip(operations).map(place).collect();
+    let placed: Vec<ChunkOperation<'_>> = (0..).zip(operations).map(place).collect();
     handed_on(answer_group(
         placed.into_iter(),
         written,
@@ -187,7 +187,7 @@ fn operations_without_an_answer_are_refused() {
         outcomes: &[WriteOutcome::Forgotten, WriteOutcome::Mismatch { found: 4 }],
         versions: false,
     };
-    let placed: Vec<WindowOperation<'_>> = (0..).zip(&operations).map(place).collect();
+    let placed: Vec<ChunkOperation<'_>> = (0..).zip(&operations).map(place).collect();
     let engine = Dashmap::new(4, None);
     let (kept, counters) = handed_on(answer_group(
         placed.into_iter(),

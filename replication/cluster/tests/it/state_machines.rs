@@ -15,7 +15,7 @@ use batchkv_consensus::{
     StateMachine,
 };
 use batchkv_protocol::{Answer as Wire, AnswerSink, Counters, Operation, Position};
-use batchkv_store::{Engine, Exportable, Partitioned, WindowOperation};
+use batchkv_store::{ChunkOperation, Engine, Exportable, Partitioned};
 use bytes::Bytes;
 use std::pin::pin;
 use std::sync::Arc;
@@ -95,7 +95,7 @@ impl AnswerSink for One {
 }
 
 fn read(engine: &Partitioned, slot: u32, key: &[u8]) -> Option<Vec<u8>> {
-    let placed = WindowOperation {
+    let placed = ChunkOperation {
         position: Position {
             group: 0,
             operation: 0,

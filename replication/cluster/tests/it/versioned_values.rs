@@ -5,7 +5,7 @@ use batchkv_cluster::versioned_values::{Unversioned, split};
 use batchkv_protocol::{
     Answer, AnswerFrame, AnswerWriter, Counters, Operation, Position, SendBuffer,
 };
-use batchkv_store::{Dashmap, Engine, Partitioned, WindowOperation};
+use batchkv_store::{ChunkOperation, Dashmap, Engine, Partitioned};
 
 const POSITION: Position = Position {
     group: 0,
@@ -13,7 +13,7 @@ const POSITION: Position = Position {
 };
 
 fn apply(engine: &impl Engine, out: &mut SendBuffer, operation: Operation<'_>) {
-    let placed = WindowOperation {
+    let placed = ChunkOperation {
         position: POSITION,
         partition: 0,
         operation,

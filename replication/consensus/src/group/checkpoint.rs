@@ -32,11 +32,11 @@ pub(super) async fn copy(
     for tries in 1..=COPY_TRIES_MAX {
         let (checkpoint, mut snapshot) = begin(&raft, &log, &journal).await?;
         let pause = (tries < COPY_TRIES_MAX).then_some(CHUNK_PAUSE);
-        let window = journal.copy_window.open();
+        let copy = journal.copy_backlog.open();
         if tries == COPY_TRIES_MAX {
-            window.stop_group();
+            copy.stop_group();
         }
-        let may_pause = |bytes| window.copied(bytes) && journal.writer.may_pause();
+        let may_pause = |bytes| copy.copied(bytes) && journal.writer.may_pause();
         if !copy_state(journal.group, &mut *snapshot, &blocks, pause, may_pause).await? {
             continue;
         }

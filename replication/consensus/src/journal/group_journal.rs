@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use batchkv_journal::LogMark;
 use bytes::Bytes;
 
-use super::copy_window::CopyWindow;
+use super::copy_backlog::CopyBacklog;
 use super::log_writer::{EntrySource, LogWriter};
 use super::records::{self, Boot, Record, SnapshotPosition};
 use crate::dyn_state_machine::{DynSnapshot, DynSnapshotImport};
@@ -19,7 +19,7 @@ use crate::types::{Entry, entry_bytes};
 pub(crate) struct GroupJournal {
     pub(crate) writer: Rc<LogWriter>,
     pub(crate) group: u32,
-    pub(crate) copy_window: Rc<CopyWindow>,
+    pub(crate) copy_backlog: Rc<CopyBacklog>,
     /// Number of snapshots that the group is receiving.
     arriving: Rc<Cell<u32>>,
     /// The position of the group's last record.
@@ -43,7 +43,7 @@ impl GroupJournal {
             intact: Rc::new(Cell::new(intact)),
             writer,
             group,
-            copy_window: Rc::default(),
+            copy_backlog: Rc::default(),
             arriving: Rc::default(),
             last: Rc::default(),
             is_synced,
@@ -58,7 +58,7 @@ impl GroupJournal {
 
     /// See [`LogWriter::is_behind`]. A group whose entries are always synced has few, and never waits.
     pub(crate) fn is_behind(&self, source: EntrySource) -> bool {
-        !self.is_synced && (self.copy_window.is_full() || self.writer.is_behind(source))
+        !self.is_synced && (self.copy_backlog.is_full() || self.writer.is_behind(source))
     }
 
     /// The number of [cancellations](super::DiskState::cancel_proposals) so far.
@@ -104,7 +104,7 @@ impl GroupJournal {
     /// Appends entries, of which those below `committed` are committed.
     pub(crate) fn entries(&self, committed: u64, entries: &[Entry]) -> LogMark {
         let is_synced = self.is_synced || entries.iter().any(records::is_synced);
-        self.copy_window
+        self.copy_backlog
             .appended(entries.iter().map(entry_bytes).sum());
         let group = (self.group, committed);
         self.follow(self.writer.entries(group, entries, is_synced))

@@ -25,7 +25,7 @@
 //! Entries stay in memory, as they do without a disk ([`crate::raft_log`]). The journal is only read at the start.
 
 mod checkpoints;
-mod copy_window;
+mod copy_backlog;
 #[cfg_attr(feature = "simulation", path = "disk_simulation.rs")]
 mod disk;
 mod disk_state;

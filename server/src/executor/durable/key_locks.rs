@@ -4,35 +4,35 @@ use std::hint::spin_loop;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use batchkv_protocol::Key;
-use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation};
 
-/// The number of locks is 2 to this power. With so many, windows of two threads seldom need the same lock, unless they
+/// The number of locks is 2 to this power. With so many, chunks of two threads seldom need the same lock, unless they
 /// write the same key. The locks still fit into a core's first-level cache.
 const STRIPES_BITS: u32 = 10;
 pub(super) const STRIPES: usize = 1 << STRIPES_BITS;
 
-/// How often a thread tries a lock that is taken before it sleeps. The attempts last about as long as a window takes.
+/// How often a thread tries a lock that is taken before it sleeps. The attempts last about as long as a chunk takes.
 ///
-/// Two windows that write mostly conflict in the most popular key. To sleep and be woken takes ten times as long as
-/// the other window.
+/// Two chunks that write mostly conflict in the most popular key. To sleep and be woken takes ten times as long as
+/// the other chunk.
 const SPINS: usize = 1000;
 
 /// One lock for each of the sets that keys are hashed into.
 #[derive(Debug)]
 pub(super) struct KeyLocks(Box<[Mutex<()>]>);
 
-/// The locks for a window's writes, in the order in which they are taken. Each is taken once.
+/// The locks for a chunk's writes, in the order in which they are taken. Each is taken once.
 #[derive(Debug)]
-pub(super) struct WindowLocks {
-    key_locks: [u16; WINDOW_OPERATIONS],
+pub(super) struct ChunkLocks {
+    key_locks: [u16; CHUNK_OPERATIONS],
     count: usize,
 }
 
-impl WindowLocks {
-    /// The locks for `writes`, which are at most one window.
-    pub(super) fn of<'a>(writes: impl Iterator<Item = &'a WindowOperation<'a>>) -> Self {
+impl ChunkLocks {
+    /// The locks for `writes`, which are at most one chunk.
+    pub(super) fn of<'a>(writes: impl Iterator<Item = &'a ChunkOperation<'a>>) -> Self {
         let mut wanted = Self {
-            key_locks: [0; WINDOW_OPERATIONS],
+            key_locks: [0; CHUNK_OPERATIONS],
             count: 0,
         };
         for write in writes {
@@ -59,7 +59,7 @@ impl KeyLocks {
     }
 
     /// Calls `work` once. Meanwhile no other thread writes keys of these locks.
-    pub(super) fn within(&self, wanted: &WindowLocks, work: &mut dyn FnMut()) {
+    pub(super) fn within(&self, wanted: &ChunkLocks, work: &mut dyn FnMut()) {
         self.lock_all(&wanted.key_locks[..wanted.count], work);
     }
 

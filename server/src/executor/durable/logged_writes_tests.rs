@@ -1,4 +1,4 @@
-//! The log has the writes that were acknowledged, whatever ends a window early.
+//! The log has the writes that were acknowledged, whatever ends a chunk early.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use batchkv_journal::{Disk, Replay, open};
 use batchkv_protocol::{
     Answer, AnswerSink, Counters, Key, Operation, PartitionMap, Position, Refusal,
 };
-use batchkv_store::{Dashmap, Engine as _, WindowOperation};
+use batchkv_store::{ChunkOperation, Dashmap, Engine as _};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -77,8 +77,8 @@ impl AnswerSink for SlowReader {
     fn refer(&mut self, _record: u64) {}
 }
 
-fn window_of<'a>(operations: &[Operation<'a>]) -> Vec<WindowOperation<'a>> {
-    let place = |(number, operation): (u32, &_)| WindowOperation {
+fn chunk_of<'a>(operations: &[Operation<'a>]) -> Vec<ChunkOperation<'a>> {
+    let place = |(number, operation): (u32, &_)| ChunkOperation {
         position: Position {
             group: 0,
             operation: number,
@@ -89,20 +89,20 @@ fn window_of<'a>(operations: &[Operation<'a>]) -> Vec<WindowOperation<'a>> {
     (0..).zip(operations).map(place).collect()
 }
 
-/// The answers and the log of a window whose client takes `step` answers at a time.
+/// The answers and the log of a chunk whose client takes `step` answers at a time.
 fn execute(engine: Dashmap, operations: &[Operation<'_>], step: usize) -> (Vec<Vec<u8>>, Writes) {
     let path = tempfile::tempdir().unwrap();
     let disk = Arc::new(Disk::take(path.path()).unwrap());
     let shared = start_on(Arc::clone(&disk), SyncPolicy::None, engine);
-    let window = window_of(operations);
+    let chunk = chunk_of(operations);
     let mut reader = SlowReader::default();
     let mut counters = Counters::default();
     let mut done = 0;
-    while done < window.len() {
+    while done < chunk.len() {
         reader.count_max += step;
-        done += shared.apply(&window[done..], &mut reader, &mut counters);
+        done += shared.apply(&chunk[done..], &mut reader, &mut counters);
     }
-    assert_eq!(counters.executed() + counters.refused, window.len() as u64);
+    assert_eq!(counters.executed() + counters.refused, chunk.len() as u64);
     shared.log.make_durable().unwrap();
     drop(shared);
     let mut logged = Writes::default();
@@ -175,7 +175,7 @@ fn a_get_of_a_pipeline_follows_the_put_of_another_key() {
     let path = tempfile::tempdir().unwrap();
     let disk = Arc::new(Disk::take(path.path()).unwrap());
     let shared = start_on(disk, SyncPolicy::None, Dashmap::new(1, None));
-    let window = window_of(&[
+    let chunk = chunk_of(&[
         Operation::Put {
             key: "a".into(),
             value: b"1",
@@ -196,7 +196,7 @@ fn a_get_of_a_pipeline_follows_the_put_of_another_key() {
         server_index: 0,
     };
     assert_eq!(
-        executor.apply_ungrouped(&window, &mut reader, &mut Counters::default()),
+        executor.apply_ungrouped(&chunk, &mut reader, &mut Counters::default()),
         2
     );
     assert_eq!(reader.watched.unwrap().1, 1);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  admit    as without a disk
-//!  apply    a window that only reads                          a window that writes
+//!  apply    a chunk that only reads                           a chunk that writes
 //!             |                                                | it is answered, as far as the answers fit  (preview)
 //!             |                                                | the locks of its keys are taken; earlier, for deletes
 //!             |                                                | the answered writes become one log record  (log)
@@ -12,7 +12,7 @@
 //! ```
 //!
 //! With `always`, one thread syncs for all connections. Records that are appended during a sync go into the next one.
-//! A connection wakes that thread when it has answers to send, and not for each window.
+//! A connection wakes that thread when it has answers to send, and not for each chunk.
 //!
 //! With `interval` and `none`, a connection's thread that has answers to send writes all appended records, those of
 //! others included. The committer begins the next segment before the current one is full, so that no connection waits
@@ -31,6 +31,7 @@
 
 mod assignment;
 mod checkpoint;
+mod chunk_subset;
 mod committer;
 mod key_locks;
 mod log;
@@ -47,7 +48,6 @@ mod restore_tests;
 mod simulation;
 #[cfg(test)]
 mod tests;
-mod window_subset;
 
 use std::sync::Arc;
 use std::{iter, slice};
@@ -57,14 +57,14 @@ use batchkv_journal::{Directory, Disk, LogRow};
 use batchkv_protocol::record::{Effect, Record, Update};
 use batchkv_protocol::{AnswerSink, Counters, Found, Key, Operation, Refusal, group_options};
 use batchkv_store::memory_limit::{self, PutReservation, PutReservations};
-use batchkv_store::{Evictor, Exportable, KeyLister, Usage, WindowOperation, answer_refused};
+use batchkv_store::{ChunkOperation, Evictor, Exportable, KeyLister, Usage, answer_refused};
 
 pub use self::assignment::StoredAssignment;
+use self::chunk_subset::ChunkSubset;
 use self::key_locks::KeyLocks;
 use self::log::Log;
 pub(crate) use self::open::DurableError;
 pub(crate) use self::open::open_store;
-use self::window_subset::WindowSubset;
 use crate::executor::clock::now_millis;
 use crate::executor::commit_wait::CommitWait;
 use crate::executor::eviction::Eviction;
@@ -94,18 +94,18 @@ struct DurableShared<E: Exportable, D: Directory> {
     eviction: Eviction,
 }
 
-fn is_plain_write(placed: &WindowOperation<'_>) -> bool {
+fn is_plain_write(placed: &ChunkOperation<'_>) -> bool {
     matches!(
         placed.operation,
         Operation::Put { .. } | Operation::Delete { .. }
     )
 }
 
-/// Applies the parts of a window until one ends early. Returns the number of applied operations, as `apply` does.
+/// Applies the parts of a chunk until one ends early. Returns the number of applied operations, as `apply` does.
 #[inline]
 fn apply_parts<'a>(
-    parts: impl Iterator<Item = &'a [WindowOperation<'a>]>,
-    mut apply: impl FnMut(&[WindowOperation<'_>]) -> usize,
+    parts: impl Iterator<Item = &'a [ChunkOperation<'a>]>,
+    mut apply: impl FnMut(&[ChunkOperation<'_>]) -> usize,
 ) -> usize {
     let mut done = 0;
     for part in parts {
@@ -119,15 +119,15 @@ fn apply_parts<'a>(
 }
 
 impl<E: Exportable, D: Directory> DurableExecutor<E, D> {
-    /// Evicts for the puts of a window, if this server is a cache.
+    /// Evicts for the puts of a chunk, if this server is a cache.
     #[inline]
-    fn evict_for_puts(&self, window: &[WindowOperation<'_>]) {
+    fn evict_for_puts(&self, chunk: &[ChunkOperation<'_>]) {
         let shared = &self.shared;
         if shared.eviction.evictor.is_some() && shared.log.refusal().is_none() {
             let partitions = self.map.live().partitioning().partitions();
             shared
                 .eviction
-                .prepare(window, &*shared.engine, partitions, |removals, results| {
+                .prepare(chunk, &*shared.engine, partitions, |removals, results| {
                     shared.apply(removals, results, &mut Counters::default());
                 });
         }
@@ -152,23 +152,23 @@ where
     #[inline]
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.evict_for_puts(window);
-        self.shared.apply(window, answers, counters)
+        self.evict_for_puts(chunk);
+        self.shared.apply(chunk, answers, counters)
     }
 
     #[inline]
     fn apply_ungrouped(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.evict_for_puts(window);
-        self.shared.apply_in_order(window, answers, counters)
+        self.evict_for_puts(chunk);
+        self.shared.apply_in_order(chunk, answers, counters)
     }
 
     fn disk_refusal(&self) -> Option<Refusal> {
@@ -302,38 +302,37 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
 
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let writes = WindowSubset::writes(window);
-        let is_too_long =
-            |one: &WindowOperation<'_>| one.operation.key().len() > self.key_bytes_max;
+        let writes = ChunkSubset::writes(chunk);
+        let is_too_long = |one: &ChunkOperation<'_>| one.operation.key().len() > self.key_bytes_max;
         if self.log.refusal().is_some() || { writes }.any(is_too_long) {
-            return self.apply_each(window, answers, counters);
+            return self.apply_each(chunk, answers, counters);
         }
         if writes.is_empty() {
             return self
                 .engine
-                .apply_with(window, answers, counters, &mut self.updater());
+                .apply_with(chunk, answers, counters, &mut self.updater());
         }
         match self.reserve(writes) {
             Ok(_memory) if { writes }.all(is_plain_write) => {
                 self.apply_logged(writes, answers, counters)
             }
-            Ok(_memory) => self.apply_runs(window, answers, counters),
-            Err(_) => self.apply_each(window, answers, counters),
+            Ok(_memory) => self.apply_runs(chunk, answers, counters),
+            Err(_) => self.apply_each(chunk, answers, counters),
         }
     }
 
-    /// Unlike the groups of a batch, a pipeline keeps its order across keys. So each get after a write begins a new window.
+    /// Unlike the groups of a batch, a pipeline keeps its order across keys. So each get after a write begins a new chunk.
     fn apply_in_order(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let parts = window.chunk_by(|one, next| !is_plain_write(one) || is_plain_write(next));
+        let parts = chunk.chunk_by(|one, next| !is_plain_write(one) || is_plain_write(next));
         apply_parts(parts, |part| self.apply(part, answers, counters))
     }
 
@@ -349,48 +348,48 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         of_log.filter(|reason| *reason == Refusal::DiskFailed && may_show_lost_write)
     }
 
-    /// Applies any window in runs: plain writes, which are logged ahead, and other operations, which log their effects.
+    /// Applies any chunk in runs: plain writes, which are logged ahead, and other operations, which log their effects.
     #[inline(never)]
     fn apply_runs(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
         let mut updater = self.updater();
-        let runs = window.chunk_by(|one, next| is_plain_write(one) == is_plain_write(next));
+        let runs = chunk.chunk_by(|one, next| is_plain_write(one) == is_plain_write(next));
         apply_parts(runs, |run| {
             if is_plain_write(&run[0]) {
-                self.apply_logged(WindowSubset::writes(run), answers, counters)
+                self.apply_logged(ChunkSubset::writes(run), answers, counters)
             } else {
                 self.engine.apply_with(run, answers, counters, &mut updater)
             }
         })
     }
 
-    /// Applies a window's operations one by one, so that each has its own refusal.
+    /// Applies a chunk's operations one by one, so that each has its own refusal.
     #[cold]
     fn apply_each(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let mut one_by_one = |one: &WindowOperation<'_>| {
-            let writes = WindowSubset::writes(slice::from_ref(one));
+        let mut one_by_one = |one: &ChunkOperation<'_>| {
+            let writes = ChunkSubset::writes(slice::from_ref(one));
             match self
                 .refusal(&one.operation)
                 .map_or_else(|| self.reserve_after_others(writes), Err)
             {
                 Err(reason) => answer_refused(one.position, reason, answers, counters),
-                Ok(_memory) => self.apply_runs(writes.window, answers, counters) == 1,
+                Ok(_memory) => self.apply_runs(writes.chunk, answers, counters) == 1,
             }
         };
-        window.iter().take_while(|one| one_by_one(one)).count()
+        chunk.iter().take_while(|one| one_by_one(one)).count()
     }
 
     /// Admits the puts among `writes`, and reserves their memory if it is limited.
-    fn reserve(&self, writes: WindowSubset<'_>) -> Result<Option<PutReservation>, Refusal> {
+    fn reserve(&self, writes: ChunkSubset<'_>) -> Result<Option<PutReservation>, Refusal> {
         let put_bytes = || memory_limit::put_bytes(writes.map(|placed| placed.operation));
         if self.log.budget.is_exhausted() && put_bytes() > 0 {
             return Err(Refusal::DiskFull);
@@ -408,10 +407,10 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         (bytes > 0).then(reserve).transpose()
     }
 
-    /// As [`reserve`](Self::reserve), but waits for the windows of other threads. They hold their reservations only while they execute.
+    /// As [`reserve`](Self::reserve), but waits for the chunks of other threads. They hold their reservations only while they execute.
     fn reserve_after_others(
         &self,
-        writes: WindowSubset<'_>,
+        writes: ChunkSubset<'_>,
     ) -> Result<Option<PutReservation>, Refusal> {
         loop {
             match self.reserve(writes) {

@@ -1,4 +1,4 @@
-//! Windows with plain puts and deletes: they are answered, then logged as one record, then applied.
+//! Chunks with plain puts and deletes: they are answered, then logged as one record, then applied.
 
 use std::cell::RefCell;
 
@@ -6,29 +6,29 @@ use batchkv_journal::Directory;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::answer_mutant::{self, AnswerMutant};
-use batchkv_store::{Exportable, PlainOnly, WindowOperation};
+use batchkv_store::{ChunkOperation, Exportable, PlainOnly};
 
-use super::key_locks::WindowLocks;
+use super::chunk_subset::ChunkSubset;
+use super::key_locks::ChunkLocks;
 use super::preview::{self, Preview};
-use super::window_subset::WindowSubset;
 use super::{DurableShared, log_record};
 use crate::executor::own_operations::WriteResults;
-use crate::executor::request_reader::WindowBuffer;
+use crate::executor::request_reader::ChunkBuffer;
 use crate::executor::updates::EffectLog as _;
 
 thread_local! {
-    static SCRATCH: RefCell<WindowBuffer> = RefCell::default();
+    static SCRATCH: RefCell<ChunkBuffer> = RefCell::default();
 }
 
 impl<E: Exportable, D: Directory> DurableShared<E, D> {
-    /// Applies a window of plain operations that writes.
+    /// Applies a chunk of plain operations that writes.
     pub(super) fn apply_logged(
         &self,
-        writes: WindowSubset<'_>,
+        writes: ChunkSubset<'_>,
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let mut scratch = SCRATCH.with_borrow_mut(WindowBuffer::take);
+        let mut scratch = SCRATCH.with_borrow_mut(ChunkBuffer::take);
         let applied = self.answer_and_write(writes, &mut scratch, answers, counters);
         SCRATCH.with_borrow_mut(|buffer| buffer.give_back(scratch));
         match applied {
@@ -36,25 +36,25 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
                 answered,
                 is_at_expiry: true,
                 ..
-            }) => answered + self.apply_runs(&writes.window[answered..], answers, counters),
+            }) => answered + self.apply_runs(&writes.chunk[answered..], answers, counters),
             Some(preview) => preview.answered,
-            None => self.apply_each(writes.window, answers, counters),
+            None => self.apply_each(writes.chunk, answers, counters),
         }
     }
 
     /// `None` if the log has failed. Nothing is answered or applied then.
     fn answer_and_write<'a>(
         &self,
-        writes: WindowSubset<'a>,
-        scratch: &mut Vec<WindowOperation<'a>>,
+        writes: ChunkSubset<'a>,
+        scratch: &mut Vec<ChunkOperation<'a>>,
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> Option<Preview<'a>> {
         let mark = answers.mark();
         let counted = *counters;
         // A delete whose record cannot be read from its file must be refused before it is logged.
-        let is_assumed = writes.is_whole_window() && self.engine.on_disk().is_none();
-        let is_put = |write: &WindowOperation<'_>| matches!(write.operation, Operation::Put { .. });
+        let is_assumed = writes.is_whole_chunk() && self.engine.on_disk().is_none();
+        let is_put = |write: &ChunkOperation<'_>| matches!(write.operation, Operation::Put { .. });
         // Only the answer to a delete must stay true until it is applied. Other answers keep no thread waiting for the locks.
         let mut early = if is_assumed {
             Some(preview::assume(writes, answers))
@@ -70,7 +70,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
             None
         };
         let mut written = None;
-        self.key_locks.within(&WindowLocks::of(writes), &mut || {
+        self.key_locks.within(&ChunkLocks::of(writes), &mut || {
             #[cfg(feature = "simulation")]
             if answer_mutant::is(AnswerMutant::UnexecutedWriteLogged)
                 && self.log_writes(writes).is_err()
@@ -105,7 +105,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
     fn write_locked<'a>(
         &self,
         preview: &Preview<'a>,
-        scratch: &mut Vec<WindowOperation<'a>>,
+        scratch: &mut Vec<ChunkOperation<'a>>,
         counters: &mut Counters,
     ) -> Option<WriteResults> {
         let mut results = WriteResults::default();
@@ -128,7 +128,7 @@ impl<E: Exportable, D: Directory> DurableShared<E, D> {
         Some(results)
     }
 
-    fn log_writes(&self, writes: WindowSubset<'_>) -> Result<(), Refusal> {
+    fn log_writes(&self, writes: ChunkSubset<'_>) -> Result<(), Refusal> {
         self.log
             .append(writes.map(|write| log_record::row_of(write.operation)))
     }
@@ -145,7 +145,7 @@ fn replace_answers(
     counters: &mut Counters,
 ) {
     let mut writes = 0;
-    for (place, placed) in preview.writes.window[..preview.answered].iter().enumerate() {
+    for (place, placed) in preview.writes.chunk[..preview.answered].iter().enumerate() {
         let mut answer = Answer::Refused(reason);
         if preview.writes.has(place) {
             answer = results.answer_to(writes, placed.operation);

@@ -1,32 +1,32 @@
-//! Answers a window of plain operations before its writes are logged or applied.
+//! Answers a chunk of plain operations before its writes are logged or applied.
 //!
-//! Only the answers show how much of a window fits into the connection's output, and only that part may enter the log.
+//! Only the answers show how much of a chunk fits into the connection's output, and only that part may enter the log.
 //! But a write must be in the log before others can read it. So the engine executes the gets alone. This file answers the writes,
-//! and the gets that follow a write of their key. For a window with deletes the caller holds the locks of the written keys.
+//! and the gets that follow a write of their key. For a chunk with deletes the caller holds the locks of the written keys.
 //!
-//! A get therefore takes effect before earlier writes of other keys. A caller that promises their order cuts the window there.
+//! A get therefore takes effect before earlier writes of other keys. A caller that promises their order cuts the chunk there.
 
 use batchkv_protocol::record::Effect;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Refusal};
-use batchkv_store::{Delegate, Engine, WindowOperation};
+use batchkv_store::{ChunkOperation, Delegate, Engine};
 
+use super::chunk_subset::ChunkSubset;
 use super::key_locks::{STRIPES, stripe};
-use super::window_subset::WindowSubset;
 use crate::executor::clock::now_millis;
 
-/// The answered part of a window.
+/// The answered part of a chunk.
 pub(super) struct Preview<'a> {
     pub(super) answered: usize,
     /// The writes that the answers acknowledge.
-    pub(super) writes: WindowSubset<'a>,
+    pub(super) writes: ChunkSubset<'a>,
     /// Whether the next operation is the get of an expired record. Its removal must precede later writes in the log.
     pub(super) is_at_expiry: bool,
     /// The time of the answers; 0 if none depends on it.
     pub(super) now: u64,
 }
 
-/// Answers a window without gets as if each delete found a record. The caller corrects those answers when it knows better.
-pub(super) fn assume<'a>(writes: WindowSubset<'a>, answers: &mut impl AnswerSink) -> Preview<'a> {
+/// Answers a chunk without gets as if each delete found a record. The caller corrects those answers when it knows better.
+pub(super) fn assume<'a>(writes: ChunkSubset<'a>, answers: &mut impl AnswerSink) -> Preview<'a> {
     let mut has_deletes = false;
     let answered = writes.take_while(|write| {
         if let Operation::Put { .. } = write.operation {
@@ -38,7 +38,7 @@ pub(super) fn assume<'a>(writes: WindowSubset<'a>, answers: &mut impl AnswerSink
     let answered = answered.count();
     Preview {
         answered,
-        writes: WindowSubset::writes(&writes.window[..answered]),
+        writes: ChunkSubset::writes(&writes.chunk[..answered]),
         is_at_expiry: false,
         now: if has_deletes { now_millis() } else { 0 },
     }
@@ -47,8 +47,8 @@ pub(super) fn assume<'a>(writes: WindowSubset<'a>, answers: &mut impl AnswerSink
 /// `scratch` is empty.
 pub(super) fn answer<'a>(
     engine: &impl Engine,
-    writes: WindowSubset<'a>,
-    scratch: &mut Vec<WindowOperation<'a>>,
+    writes: ChunkSubset<'a>,
+    scratch: &mut Vec<ChunkOperation<'a>>,
     answers: &mut impl AnswerSink,
     counters: &mut Counters,
 ) -> Preview<'a> {
@@ -56,12 +56,12 @@ pub(super) fn answer<'a>(
     let mut delegate = WrittenKeys {
         engine,
         after_writes,
-        delegated: WindowSubset::empty(writes.window),
-        acknowledged: WindowSubset::empty(writes.window),
+        delegated: ChunkSubset::empty(writes.chunk),
+        acknowledged: ChunkSubset::empty(writes.chunk),
         now: None,
         is_at_expiry: false,
     };
-    scratch.extend_from_slice(writes.window);
+    scratch.extend_from_slice(writes.chunk);
     let mut candidates = after_writes.union(writes);
     while let Some(place) = candidates.next_place() {
         let key = scratch[place].operation.key();
@@ -81,10 +81,10 @@ pub(super) fn answer<'a>(
 
 /// The operations whose keys share a lock with an earlier write.
 #[inline]
-fn with_written_stripes(writes: WindowSubset<'_>) -> WindowSubset<'_> {
-    let mut found = WindowSubset::empty(writes.window);
+fn with_written_stripes(writes: ChunkSubset<'_>) -> ChunkSubset<'_> {
+    let mut found = ChunkSubset::empty(writes.chunk);
     let mut are_written = [false; STRIPES];
-    for (place, placed) in writes.window.iter().enumerate() {
+    for (place, placed) in writes.chunk.iter().enumerate() {
         let is_written = &mut are_written[usize::from(stripe(&placed.operation.key()))];
         found.add_if(place, *is_written);
         *is_written |= writes.has(place);
@@ -92,14 +92,14 @@ fn with_written_stripes(writes: WindowSubset<'_>) -> WindowSubset<'_> {
     found
 }
 
-/// Answers the operations on keys that the window has written so far.
+/// Answers the operations on keys that the chunk has written so far.
 struct WrittenKeys<'a, 'e, E> {
     engine: &'e E,
     /// Only these can follow a write of their key.
-    after_writes: WindowSubset<'a>,
+    after_writes: ChunkSubset<'a>,
     /// Those that are still to come.
-    delegated: WindowSubset<'a>,
-    acknowledged: WindowSubset<'a>,
+    delegated: ChunkSubset<'a>,
+    acknowledged: ChunkSubset<'a>,
     now: Option<u64>,
     is_at_expiry: bool,
 }
@@ -111,7 +111,7 @@ impl<'a, E: Engine> WrittenKeys<'a, '_, E> {
 
     #[inline]
     fn answer_at(&mut self, place: usize) -> Answer<'a> {
-        let placed = &self.delegated.window[place];
+        let placed = &self.delegated.chunk[place];
         if let Operation::Put { .. } = placed.operation {
             return Answer::Stored;
         }
@@ -134,7 +134,7 @@ impl<'a, E: Engine> WrittenKeys<'a, '_, E> {
         }
     }
 
-    fn exists(&mut self, placed: &WindowOperation<'_>) -> Result<bool, Refusal> {
+    fn exists(&mut self, placed: &ChunkOperation<'_>) -> Result<bool, Refusal> {
         let mut found = None;
         let key = placed.operation.key();
         self.engine
@@ -153,7 +153,7 @@ impl<E: Engine, A: AnswerSink> Delegate<A> for WrittenKeys<'_, '_, E> {
 
     fn execute(
         &mut self,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
     ) -> bool {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use batchkv_journal::{IN_FILES, LastVersion, Progress, Replay};
 use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{AnswerBuffer, Counters, Operation, PartitionMap};
-use batchkv_store::{Exportable, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation, Exportable};
 
 use super::assignment::StoreOwner;
 use super::log_record;
@@ -51,12 +51,12 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
     }
 
     fn rows(&mut self, mut bytes: &[u8]) -> Result<(), String> {
-        let mut window = Vec::with_capacity(WINDOW_OPERATIONS);
+        let mut chunk = Vec::with_capacity(CHUNK_OPERATIONS);
         while !bytes.is_empty() {
             let row = log_record::next(&mut bytes).ok_or("it contains an invalid row")?;
             if let Some(value) = row.value.filter(|_| row.version != 0) {
-                self.execute(&window)?;
-                window.clear();
+                self.execute(&chunk)?;
+                chunk.clear();
                 let meta = Meta {
                     version: row.version,
                     deadline: row.deadline,
@@ -65,29 +65,25 @@ impl<'a, E: Exportable> LogReplay<'a, E> {
                 continue;
             }
             if let Some(key) = log_record::versioned_key(row) {
-                self.execute(&window)?;
-                window.clear();
+                self.execute(&chunk)?;
+                chunk.clear();
                 self.set_version(key, row.version)?;
                 continue;
             }
             let operation = log_record::operation(row);
             let partition = self.map.partition_of(row.key);
-            window.push(WindowOperation::ungrouped(
-                window.len(),
-                partition,
-                operation,
-            ));
-            if window.len() == WINDOW_OPERATIONS {
-                self.execute(&window)?;
-                window.clear();
+            chunk.push(ChunkOperation::ungrouped(chunk.len(), partition, operation));
+            if chunk.len() == CHUNK_OPERATIONS {
+                self.execute(&chunk)?;
+                chunk.clear();
             }
         }
-        self.execute(&window)
+        self.execute(&chunk)
     }
 
-    fn execute(&mut self, window: &[WindowOperation<'_>]) -> Result<(), String> {
+    fn execute(&mut self, chunk: &[ChunkOperation<'_>]) -> Result<(), String> {
         let (mut counters, mut kept) = (Counters::default(), AnswerBuffer::new(usize::MAX));
-        self.engine.apply(window, &mut kept, &mut counters);
+        self.engine.apply(chunk, &mut kept, &mut counters);
         match counters.refused {
             0 => Ok(()),
             _ => Err(self.refusal()),
@@ -170,18 +166,18 @@ impl<E: Exportable> Replay for LogReplay<'_, E> {
     }
 
     fn preview(&mut self, body: &[u8]) -> Result<(), String> {
-        let mut window = Vec::with_capacity(WINDOW_OPERATIONS);
+        let mut chunk = Vec::with_capacity(CHUNK_OPERATIONS);
         // A row that has only a version names a key that nobody has, so its record stays.
         for key in log_record::keys(body) {
             let partition = self.map.partition_of(key);
             let delete = Operation::Delete { key: key.into() };
-            window.push(WindowOperation::ungrouped(window.len(), partition, delete));
-            if window.len() == WINDOW_OPERATIONS {
-                self.execute(&window)?;
-                window.clear();
+            chunk.push(ChunkOperation::ungrouped(chunk.len(), partition, delete));
+            if chunk.len() == CHUNK_OPERATIONS {
+                self.execute(&chunk)?;
+                chunk.clear();
             }
         }
-        self.execute(&window)
+        self.execute(&chunk)
     }
 
     fn progress(&mut self, bytes: u64) {

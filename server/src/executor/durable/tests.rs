@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use batchkv_journal::{Directory, DiskBudget, File, JournalFault, LogMark, Options, Replay, open};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Key, Operation, Position, Refusal};
-use batchkv_store::{Dashmap, WindowOperation};
+use batchkv_store::{ChunkOperation, Dashmap};
 
 use super::key_locks::KeyLocks;
 use super::log::Log;
@@ -188,7 +188,7 @@ impl DurableShared<Dashmap, Arc<Forgetful>> {
             group: 0,
             operation: 0,
         };
-        let placed = WindowOperation {
+        let placed = ChunkOperation {
             position,
             partition: 0,
             operation,

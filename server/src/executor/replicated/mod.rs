@@ -41,7 +41,7 @@ use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Freshness, Refusal};
 #[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::{Evictor, Exportable, KeyLister, Usage, WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation, Evictor, Exportable, KeyLister, Usage};
 use tokio::runtime::Handle;
 
 use crate::executor::admin_api::AdminApi;
@@ -209,11 +209,11 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
 
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.read_immediately(window, answers, counters)
+        self.read_immediately(chunk, answers, counters)
     }
 
     fn now(&self, partition: Option<u32>) -> Option<Duration> {
@@ -227,12 +227,12 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
     fn read_confirmed(
         &self,
         replicas: &mut ConfirmedReplicas,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
         self.shared
-            .read_confirmed(replicas, window, answers, counters)
+            .read_confirmed(replicas, chunk, answers, counters)
     }
 
     fn returned_bytes<'a>(&self, groups: impl Iterator<Item = Group<'a>>) -> usize {
@@ -250,11 +250,11 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
     fn resume(
         &self,
         resumption: &Resumption<E>,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let Some(partition) = window.first().map(|first| first.partition) else {
+        let Some(partition) = chunk.first().map(|first| first.partition) else {
             return 0;
         };
         let (shared, mark) = (&*self.shared, answers.mark());
@@ -266,7 +266,7 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
         loop {
             let (slot, mut counted) = (shared.slots.of(partition), *counters);
             let read = shared.read(
-                window,
+                chunk,
                 &resumption.replica,
                 (slot, resumption.versions),
                 answers,
@@ -282,7 +282,7 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
                 break;
             }
         }
-        refuse_gets(window, answers, counters)
+        refuse_gets(chunk, answers, counters)
     }
 
     fn freshness(&self, resumption: &Resumption<E>) -> Option<Freshness> {
@@ -340,29 +340,29 @@ impl<E: Exportable> ReplicatedShared<E> {
         self.clock.now() != Err(Refusal::NoUpdates)
     }
 
-    /// Executes gets whose records are at `slot`: at most one window of an engine.
+    /// Executes gets whose records are at `slot`: at most one engine chunk.
     fn read(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         replica: &PartitionView<E>,
         (slot, versions): (u32, bool),
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let partition = window.first().map_or(slot, |first| first.partition);
-        self.count_uses(window.iter().map(|placed| placed.operation));
+        let partition = chunk.first().map_or(slot, |first| first.partition);
+        self.count_uses(chunk.iter().map(|placed| placed.operation));
         let reader = self.reader(partition, replica.time());
         let mut reader = reader.timed_by(Some(&self.clock));
         if partition == slot {
-            return reader.read(window, versions, answers, counters);
+            return reader.read(chunk, versions, answers, counters);
         }
         // An array on the stack: an allocation would take longer than the copy.
-        let placed: [WindowOperation<'_>; WINDOW_OPERATIONS] =
-            std::array::from_fn(|at| WindowOperation {
+        let placed: [ChunkOperation<'_>; CHUNK_OPERATIONS] =
+            std::array::from_fn(|at| ChunkOperation {
                 partition: slot,
-                ..window[at.min(window.len() - 1)]
+                ..chunk[at.min(chunk.len() - 1)]
             });
-        let placed = &placed[..window.len().min(WINDOW_OPERATIONS)];
+        let placed = &placed[..chunk.len().min(CHUNK_OPERATIONS)];
         reader.read(placed, versions, answers, counters)
     }
 
@@ -434,12 +434,12 @@ impl<E: Exportable> ReplicatedPartition<E> {
 
 /// Refuses gets whose records are no longer on this server, as many as `answers` can take.
 fn refuse_gets(
-    window: &[WindowOperation<'_>],
+    chunk: &[ChunkOperation<'_>],
     answers: &mut impl AnswerSink,
     counters: &mut Counters,
 ) -> usize {
     let refusal = Answer::Refused(Refusal::NoLeader);
-    let refused = window
+    let refused = chunk
         .iter()
         .take_while(|get| answers.answer(get.position, refusal))
         .count();

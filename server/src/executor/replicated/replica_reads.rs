@@ -8,7 +8,7 @@ use batchkv_consensus::Role;
 use batchkv_protocol::{AnswerSink, Counters};
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
-use batchkv_store::{Delegate, Exportable, WindowOperation};
+use batchkv_store::{ChunkOperation, Delegate, Exportable};
 use tokio::time::{Instant, timeout_at};
 
 use super::ReplicatedShared;
@@ -96,7 +96,7 @@ impl<E: Exportable> ReplicatedShared<E> {
     pub(super) fn read_confirmed(
         &self,
         replicas: &mut ConfirmedReplicas,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
@@ -107,7 +107,7 @@ impl<E: Exportable> ReplicatedShared<E> {
         };
         let read = self
             .engine
-            .apply_with(window, &mut Unversioned(answers), counters, delegate);
+            .apply_with(chunk, &mut Unversioned(answers), counters, delegate);
         if self.generation() == replicas.generation {
             return read;
         }
@@ -130,7 +130,7 @@ impl<E: Exportable, A: AnswerSink> Delegate<A> for ConfirmedReader<'_, E> {
 
     fn execute(
         &mut self,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
     ) -> bool {

@@ -2,15 +2,15 @@
 //! read index.
 //!
 //! As long as the partition's consensus group reports a single voter, this server has applied all acknowledged writes,
-//! and no other server can acknowledge any. The server checks this when a group begins, and again around each window,
-//! because a partition may move away between two windows.
+//! and no other server can acknowledge any. The server checks this when a group begins, and again around each chunk,
+//! because a partition may move away between two chunks.
 
 use std::sync::atomic::Ordering;
 
 use batchkv_cluster::ownership;
 use batchkv_protocol::group_options;
 use batchkv_protocol::{AnswerSink, Counters};
-use batchkv_store::{Exportable, WindowOperation};
+use batchkv_store::{ChunkOperation, Exportable};
 
 use super::{ReplicatedExecutor, refuse_gets, writes};
 use crate::executor::Group;
@@ -44,12 +44,12 @@ impl<E: Exportable> ReplicatedExecutor<E> {
     /// Executes gets of groups that [may be read](Self::may_read_immediately).
     pub(super) fn read_immediately(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
         let mut done = 0;
-        for gets in window.chunk_by(|one, next| one.partition == next.partition) {
+        for gets in chunk.chunk_by(|one, next| one.partition == next.partition) {
             let answered = self.read_partition(gets, answers, counters);
             done += answered;
             if answered < gets.len() {
@@ -61,7 +61,7 @@ impl<E: Exportable> ReplicatedExecutor<E> {
 
     fn read_partition(
         &self,
-        gets: &[WindowOperation<'_>],
+        gets: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {

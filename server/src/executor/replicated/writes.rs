@@ -17,7 +17,7 @@ use batchkv_protocol::{Answer, AnswerBuffer, Counters, Freshness, Operation, Pos
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::memory_limit::PutReservation;
-use batchkv_store::{Exportable, WindowOperation};
+use batchkv_store::{ChunkOperation, Exportable};
 use tokio::time::{Instant, timeout};
 
 use super::any_replica_reads::AnyReplica;
@@ -324,7 +324,7 @@ impl<E: Exportable> ProposedGroup<E> {
             return answer_writes(group.group().number, written, refuse);
         }
         let group = group.group();
-        let place = |(number, operation)| WindowOperation {
+        let place = |(number, operation)| ChunkOperation {
             position: Position {
                 group: group.number,
                 operation: number,

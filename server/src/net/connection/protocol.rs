@@ -16,7 +16,7 @@ use crate::budget::connection_limit::TooManyConnections;
 use crate::budget::reservations::SHORT_BYTES_MAX;
 use crate::native::open_requests::FinishedRequest;
 use crate::native::protocol_error::write_error;
-use crate::native::session::{Progress, Session, WindowBuffer};
+use crate::native::session::{ChunkBuffer, Progress, Session};
 use crate::net::connection::ThreadContext;
 use crate::net::dyn_executor::DynExecutor;
 
@@ -53,7 +53,7 @@ pub(crate) trait Protocol<X: DynExecutor + ?Sized>: Sized {
     fn advance(
         &mut self,
         executor: &X,
-        scratch: &mut WindowBuffer,
+        scratch: &mut ChunkBuffer,
         input: &mut Self::Input,
         out: &mut Self::Output,
         bytes: usize,
@@ -180,7 +180,7 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
     fn advance(
         &mut self,
         executor: &X,
-        scratch: &mut WindowBuffer,
+        scratch: &mut ChunkBuffer,
         input: &mut ReceiveBuffer,
         out: &mut SendBuffer,
         bytes: usize,

@@ -1,4 +1,4 @@
-//! Sends each whole command that no window has taken on its way: to its key's queue, into a transaction, or to a task.
+//! Sends each whole command that no engine chunk has taken on its way: to its key's queue, into a transaction, or to a task.
 
 use std::sync::{Arc, OnceLock};
 
@@ -108,7 +108,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
             return true;
         }
         match self.as_operation(context.executor, command, arguments) {
-            // A window takes it after the jobs.
+            // The command enters an engine chunk after the jobs have ended.
             Ok(Some(_)) if !self.jobs.is_empty() => return false,
             Ok(_) => {
                 self.queued_bytes += words.end;

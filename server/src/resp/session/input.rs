@@ -66,7 +66,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         context: &mut AdvanceContext<'_, '_, X>,
         input: &mut Bytes,
     ) -> Result<Step, Fault> {
-        if let Some(step) = self.read_window(context, input) {
+        if let Some(step) = self.read_chunk(context, input) {
             return Ok(step);
         }
         match self.input_state {
@@ -175,7 +175,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         }
     }
 
-    /// Answers a long command's next argument, which no window has taken.
+    /// Answers a long command's next argument, which no engine chunk has taken.
     fn refuse_argument(
         &mut self,
         mut command: LongCommand,
@@ -183,7 +183,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         input: &Bytes,
     ) -> Result<Step, Fault> {
         let next = command.next(input.held(), &self.client.database)?;
-        // A long command begins only where windows are read, so they take all its operations.
+        // A long command begins only where chunks are read, so they take all its operations.
         debug_assert!(!matches!(next, Next::Operation(..)));
         let Next::Impossible(failure) = next else {
             return Ok(Step::Starved);

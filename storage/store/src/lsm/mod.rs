@@ -44,8 +44,8 @@ use self::record_cache::{RECORD_CACHE_BYTES_MAX, RecordCache};
 use self::stored_value::MetaTag;
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
-    Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory, PlainOnly, Usage,
-    WindowOperation,
+    ChunkOperation, Delegate, DiskEngine, Engine, ExportCursor, Exportable, KeyPage, OutOfMemory,
+    PlainOnly, Usage,
 };
 use crate::keyspace::KeyspaceCounter;
 
@@ -249,7 +249,7 @@ impl Lsm {
     /// Applies one operation and passes its answer to `answers`; returns `false` if the answer does not fit there.
     fn execute<A: AnswerSink>(
         &self,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
@@ -397,22 +397,22 @@ fn system(error: lsm_tree::Error) -> io::Error {
 impl Engine for Lsm {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.apply_with(window, answers, counters, &mut PlainOnly { now: 0 })
+        self.apply_with(chunk, answers, counters, &mut PlainOnly { now: 0 })
     }
 
     fn apply_with<A: AnswerSink>(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
         self.recent.apply(
-            window,
+            chunk,
             answers,
             counters,
             delegate,

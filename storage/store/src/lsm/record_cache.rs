@@ -10,7 +10,7 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{AnswerSink, Counters, Key};
 
-use crate::engine::{Delegate, Engine, PackedKeys, WindowOperation};
+use crate::engine::{ChunkOperation, Delegate, Engine, PackedKeys};
 use crate::memory_limit::has_free_memory;
 use crate::partitioned::Partitioned;
 use crate::use_scores::UseScores;
@@ -55,11 +55,11 @@ impl RecordCache {
     /// See [`Partitioned::apply_cached`].
     pub(super) fn apply<A: AnswerSink>(
         &self,
-        operations: &[WindowOperation<'_>],
+        operations: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
-        execute: impl Fn(&WindowOperation<'_>, &mut A, &mut Counters, &mut dyn Delegate<A>) -> bool,
+        execute: impl Fn(&ChunkOperation<'_>, &mut A, &mut Counters, &mut dyn Delegate<A>) -> bool,
     ) -> usize {
         let applied = self
             .records
@@ -175,7 +175,7 @@ mod tests {
     /// Gets a key as the engine does, and caches a value of `value_bytes` after a miss. Returns whether it was a hit.
     fn read(cache: &RecordCache, number: u32, value_bytes: usize) -> bool {
         let key = number.to_le_bytes();
-        let get = WindowOperation {
+        let get = ChunkOperation {
             position: Position {
                 group: 0,
                 operation: 0,

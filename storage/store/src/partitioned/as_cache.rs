@@ -5,12 +5,12 @@ use batchkv_protocol::record::{Meta, Record};
 use batchkv_protocol::{AnswerSink, Counters, Operation};
 
 use super::Partitioned;
+use super::chunk::in_chunks;
 use super::get::NoValue;
 use super::key::Key;
 use super::slab::Slab;
 use super::table::Finding;
-use super::window::in_windows;
-use crate::engine::{Delegate, WindowOperation};
+use crate::engine::{ChunkOperation, Delegate};
 
 /// The buckets of one sample. No table has fewer.
 const SAMPLE_BUCKETS: u64 = 16;
@@ -30,15 +30,15 @@ impl Partitioned {
     /// operation; its result says whether the answer fits. Returns the number of applied operations.
     pub(crate) fn apply_cached<A: AnswerSink>(
         &self,
-        operations: &[WindowOperation<'_>],
+        operations: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
-        execute: impl Fn(&WindowOperation<'_>, &mut A, &mut Counters, &mut dyn Delegate<A>) -> bool,
+        execute: impl Fn(&ChunkOperation<'_>, &mut A, &mut Counters, &mut dyn Delegate<A>) -> bool,
     ) -> usize {
-        in_windows(operations, |window| {
-            with_best_instructions!(self.apply_window_by(
-                window,
+        in_chunks(operations, |chunk| {
+            with_best_instructions!(self.apply_chunk_by(
+                chunk,
                 answers,
                 counters,
                 delegate,

@@ -1,4 +1,4 @@
-//! The first two stages of a window: they find the likely place of each record, and prefetch it. Nothing here waits for a thread.
+//! The first two stages of a chunk: they find the likely place of each record, and prefetch it. Nothing here waits for a thread.
 
 use super::Partitioned;
 use super::bucket::{self, Guard};
@@ -6,7 +6,7 @@ use super::key::Key;
 use super::locator::Locator;
 use super::slab::BLOCK_START_BYTES;
 use super::words::Line;
-use crate::engine::{WINDOW_OPERATIONS, WindowOperation};
+use crate::engine::{CHUNK_OPERATIONS, ChunkOperation};
 use crate::system::prefetch;
 use std::hint::select_unpredictable;
 
@@ -26,8 +26,8 @@ pub(super) struct Hint<'s, 'k> {
     pub(super) locator: Locator,
 }
 
-/// One hint for each operation of a window, then `None`.
-pub(super) type Hints<'s, 'k> = [Option<Hint<'s, 'k>>; WINDOW_OPERATIONS];
+/// One hint for each operation of a chunk, then `None`.
+pub(super) type Hints<'s, 'k> = [Option<Hint<'s, 'k>>; CHUNK_OPERATIONS];
 
 impl<'s> Hint<'s, '_> {
     /// Whether the record is still there, and all data that was read from it is still true.
@@ -36,7 +36,7 @@ impl<'s> Hint<'s, '_> {
         bucket::is_unchanged(self.head, self.version)
     }
 
-    /// Whether the hint has a genuine locator, if necessary after another look. Often a put of the same window has changed the bucket.
+    /// Whether the hint has a genuine locator, if necessary after another look. Often a put of the same chunk has changed the bucket.
     #[inline(always)]
     pub(super) fn refresh(&mut self) -> bool {
         self.version != NO_VERSION
@@ -70,11 +70,11 @@ impl Partitioned {
     #[inline(always)]
     pub(super) fn stage<'s, 'k: 'w, 'w>(
         &'s self,
-        operations: impl Iterator<Item = &'w WindowOperation<'k>>,
+        operations: impl Iterator<Item = &'w ChunkOperation<'k>>,
         hints: &mut Hints<'s, 'k>,
     ) {
         // Each step from a key to its bucket waits for the one before. The processor overlaps more keys in two short loops.
-        let mut tables = [&self.tables[0]; WINDOW_OPERATIONS];
+        let mut tables = [&self.tables[0]; CHUNK_OPERATIONS];
         let no_head = tables[0].bucket(&self.slab, 0);
         for ((hint, table), placed) in hints.iter_mut().zip(&mut tables).zip(operations) {
             let key = Key::new(placed.operation.key(), &self.secrets);
@@ -111,7 +111,7 @@ impl Partitioned {
     }
 
     /// If the value of `hint` is long, this prefetches more of the value that is two operations ahead. The stages cannot do that,
-    /// because a window's long values together do not fit into the first-level cache.
+    /// because a chunk's long values together do not fit into the first-level cache.
     #[inline(always)]
     pub(super) fn prefetch_long_value(&self, hint: &Hint<'_, '_>, later: &[Option<Hint<'_, '_>>]) {
         if hint.locator.short_bytes() > BLOCK_START_BYTES

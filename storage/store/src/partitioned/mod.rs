@@ -1,4 +1,4 @@
-//! The engine `partitioned`: each table belongs to one partition. Lookups take no lock, and the cache misses of a whole window
+//! The engine `partitioned`: each table belongs to one partition. Lookups take no lock, and the cache misses of a whole chunk
 //! overlap.
 //!
 //! ```text
@@ -60,6 +60,7 @@ mod address_space;
 #[cfg(feature = "lsm")]
 mod as_cache;
 mod bucket;
+mod chunk;
 mod compaction;
 mod export;
 mod get;
@@ -72,13 +73,12 @@ mod sample;
 mod slab;
 mod spans;
 mod table;
-mod window;
 mod words;
 
 use crate::earliest_deadline::EarliestDeadline;
 use crate::engine::{
-    Delegate, Engine, ExportCursor, Exportable, KeyPage, MemoryUse, OutOfMemory, PlainOnly, Usage,
-    WINDOW_OPERATIONS, WindowOperation,
+    CHUNK_OPERATIONS, ChunkOperation, Delegate, Engine, ExportCursor, Exportable, KeyPage,
+    MemoryUse, OutOfMemory, PlainOnly, Usage,
 };
 use crate::keyspace::{CountedRecord, DATABASE_PREFIX, Keyspace, KeyspaceCounter};
 use crate::reserved_keys::ReservedKeys;
@@ -86,12 +86,12 @@ use crate::system::TABLES_MIN;
 use batchkv_cpu::with_best_instructions;
 use batchkv_protocol::record::{Effect, Meta, Record};
 use batchkv_protocol::{AnswerSink, Counters, Refusal};
+use chunk::in_chunks;
 use compaction::Compaction;
 use key::{Key, Secrets};
 use record_count::RecordCount;
 use slab::Slab;
 use table::{Lookup, Table};
-use window::in_windows;
 
 /// The number of disturbed reads after which the reader locks the bucket.
 const DISTURBED_MAX: u32 = 64;
@@ -164,25 +164,25 @@ impl Partitioned {
 impl Engine for Partitioned {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        self.apply_with(window, answers, counters, &mut PlainOnly { now: 0 })
+        self.apply_with(chunk, answers, counters, &mut PlainOnly { now: 0 })
     }
 
     fn apply_with<A: AnswerSink>(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
-        in_windows(window, |window| {
+        in_chunks(chunk, |chunk| {
             if answers.takes_repeats() {
-                with_best_instructions!(self.apply_repeating(window, answers, counters, delegate))
+                with_best_instructions!(self.apply_repeating(chunk, answers, counters, delegate))
             } else {
-                with_best_instructions!(self.apply_window(window, answers, counters, delegate))
+                with_best_instructions!(self.apply_chunk(chunk, answers, counters, delegate))
             }
         })
     }
@@ -202,8 +202,8 @@ impl Engine for Partitioned {
         Ok(())
     }
 
-    fn prefetch(&self, window: &[WindowOperation<'_>]) {
-        self.stage(window.iter(), &mut [None; WINDOW_OPERATIONS]);
+    fn prefetch(&self, chunk: &[ChunkOperation<'_>]) {
+        self.stage(chunk.iter(), &mut [None; CHUNK_OPERATIONS]);
     }
 
     fn usage(&self) -> Usage {

@@ -41,7 +41,7 @@ const LINE_CLASS: usize = class_of(LINE_BYTES);
 /// The most blocks that are taken or returned under one acquisition of their class's lock.
 const BATCH_BLOCKS_MAX: usize = 128;
 
-/// A window prefetches this much of each block before it executes anything.
+/// An engine chunk prefetches this much of each block before it executes anything.
 pub(super) const BLOCK_START_BYTES: usize = 4 * LINE_BYTES;
 /// Beyond this length, a copy lasts long enough for the processor's own prefetcher.
 const PREFETCH_BYTES_MAX: usize = 2 << 10;

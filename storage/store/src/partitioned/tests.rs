@@ -41,7 +41,7 @@ fn a_long_key_whose_hash_is_0_is_found_only_where_it_is() {
 #[test]
 fn a_put_leaves_the_record_of_another_long_key_with_its_hash_alone() {
     let store = Partitioned::new(1, None);
-    let put = WindowOperation {
+    let put = ChunkOperation {
         position: Position {
             group: 0,
             operation: 0,
@@ -66,7 +66,7 @@ fn a_put_leaves_the_record_of_another_long_key_with_its_hash_alone() {
 fn a_locator_that_leads_nowhere_is_no_harm() {
     let store = Partitioned::new(1, None);
     for bytes in [&b"short"[..], b"longer than a word"] {
-        let placed = WindowOperation {
+        let placed = ChunkOperation {
             position: Position {
                 group: 0,
                 operation: 0,
@@ -87,7 +87,7 @@ fn a_locator_that_leads_nowhere_is_no_harm() {
         );
         bucket::push(&store.slab, lookup.head, content).unwrap();
         drop(guard);
-        store.stage([placed].iter(), &mut [None; WINDOW_OPERATIONS]);
+        store.stage([placed].iter(), &mut [None; CHUNK_OPERATIONS]);
     }
 }
 
@@ -113,7 +113,7 @@ fn a_bucket_whose_change_a_panic_interrupted_is_read_by_nobody() {
         records
     };
     let get = |partition| {
-        let placed = WindowOperation {
+        let placed = ChunkOperation {
             position: Position {
                 group: 0,
                 operation: 0,
@@ -184,7 +184,7 @@ fn a_get_does_not_take_the_record_of_another_key_with_its_hash() {
         ..Key::new(wanted, &store.secrets)
     };
     store.put(0, other, b"value").unwrap();
-    let placed = WindowOperation {
+    let placed = ChunkOperation {
         position: Position {
             group: 0,
             operation: 0,

@@ -37,7 +37,7 @@ fn hot_keys() -> Vec<Vec<u8>> {
     (0..HOT_KEYS).map(|key| vec![b'k'; 1 + 5 * key]).collect()
 }
 
-/// Writes every hot key in turn, and reads it in the same window. The value must be complete, and no older than those that this
+/// Writes every hot key in turn, and reads it in the same chunk. The value must be complete, and no older than those that this
 /// thread has seen or written before.
 fn write_and_read<E: Engine>(engine: &E, writer: usize) {
     let mut session = Session::new(engine);

@@ -14,13 +14,13 @@ macro_rules! suite {
 
             suite!(@tests $new;
                 each_operation_does_what_it_says,
-                a_window_applies_in_order,
+                a_chunk_applies_in_order,
                 keys_that_look_alike_are_different,
                 extreme_sizes_work,
                 any_size_replaces_any_other,
                 stops_at_a_value_that_does_not_fit,
                 stops_at_a_status_that_does_not_fit,
-                long_windows_work,
+                long_chunks_work,
                 counts_what_it_did,
                 $($limited,)*
             );
@@ -69,7 +69,7 @@ fn each_operation_does_what_it_says<E: Engine>(new: impl Fn(Option<u64>) -> E) {
     assert_eq!(engine.usage().records, 0);
 }
 
-fn a_window_applies_in_order<E: Engine>(new: impl Fn(Option<u64>) -> E) {
+fn a_chunk_applies_in_order<E: Engine>(new: impl Fn(Option<u64>) -> E) {
     let engine = new(None);
     let answered = Session::new(&engine).apply(&[
         get(b"k"),
@@ -162,8 +162,8 @@ fn stops_at_a_value_that_does_not_fit<E: Engine>(new: impl Fn(Option<u64>) -> E)
     let mut session = Session::new(&engine);
     let big = vec![9; 25_000];
     session.one(put(b"big", &big));
-    let window = [get(b"big"), get(b"big"), get(b"big"), put(b"late", b"")];
-    assert_eq!(session.apply(&window), [value(&big), value(&big)]);
+    let chunk = [get(b"big"), get(b"big"), get(b"big"), put(b"late", b"")];
+    assert_eq!(session.apply(&chunk), [value(&big), value(&big)]);
     assert_eq!(session.counters.gets, 2);
     assert_eq!(session.one(get(b"late")), Answered::Missing);
 }
@@ -184,7 +184,7 @@ fn stops_at_a_status_that_does_not_fit<E: Engine>(new: impl Fn(Option<u64>) -> E
     }
 }
 
-fn long_windows_work<E: Engine>(new: impl Fn(Option<u64>) -> E) {
+fn long_chunks_work<E: Engine>(new: impl Fn(Option<u64>) -> E) {
     let engine = new(None);
     let mut session = Session::new(&engine);
     let keys: Vec<_> = (0..1000).map(|key: u32| key.to_string()).collect();

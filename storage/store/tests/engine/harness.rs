@@ -1,11 +1,11 @@
-//! Applies windows to any engine and returns the answers.
+//! Applies chunks to any engine and returns the answers.
 
 use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_protocol::{
     Answer, AnswerFrame, AnswerWriter, Counters, Operation, Position, Refusal, SendBuffer,
     ValueDedup, key_placement,
 };
-use batchkv_store::{Engine, Exportable, WindowOperation};
+use batchkv_store::{ChunkOperation, Engine, Exportable};
 
 pub(crate) const PARTITIONS: u32 = 64;
 
@@ -59,11 +59,11 @@ impl<'e, E: Engine> Session<'e, E> {
         }
     }
 
-    /// Applies one window, and returns the answers that fitted into one frame.
+    /// Applies one chunk, and returns the answers that fitted into one frame.
     pub(crate) fn apply(&mut self, operations: &[Operation<'_>]) -> Vec<Answered> {
-        let window: Vec<_> = (0u32..).zip(operations).map(place).collect();
+        let chunk: Vec<_> = (0u32..).zip(operations).map(place).collect();
         let mut answers = AnswerWriter::begin(&mut self.buffer, 1).referring(self.seen.as_mut());
-        let applied = self.engine.apply(&window, &mut answers, &mut self.counters);
+        let applied = self.engine.apply(&chunk, &mut answers, &mut self.counters);
         answers.finish(true);
         let answered = read_frame(&self.buffer.pending()[4..]);
         assert_eq!(answered.len(), applied);
@@ -71,7 +71,7 @@ impl<'e, E: Engine> Session<'e, E> {
         answered
     }
 
-    /// Applies all operations, in as many windows as necessary.
+    /// Applies all operations, in as many chunks as necessary.
     pub(crate) fn apply_all(&mut self, operations: &[Operation<'_>]) -> Vec<Answered> {
         let mut answered = Vec::new();
         while answered.len() < operations.len() {
@@ -88,8 +88,8 @@ impl<'e, E: Engine> Session<'e, E> {
     }
 }
 
-fn place<'a>((number, operation): (u32, &Operation<'a>)) -> WindowOperation<'a> {
-    WindowOperation {
+fn place<'a>((number, operation): (u32, &Operation<'a>)) -> ChunkOperation<'a> {
+    ChunkOperation {
         position: Position {
             group: 0,
             operation: number,

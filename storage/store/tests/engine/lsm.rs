@@ -5,8 +5,8 @@ use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_protocol::record::Record;
 use batchkv_protocol::{AnswerSink, Counters, Refusal};
 use batchkv_store::{
-    DiskEngine, EarliestDeadline, Engine, ExportCursor, Exportable, KeyPage, Lsm, LsmMemory,
-    OutOfMemory, Usage, WindowOperation,
+    ChunkOperation, DiskEngine, EarliestDeadline, Engine, ExportCursor, Exportable, KeyPage, Lsm,
+    LsmMemory, OutOfMemory, Usage,
 };
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -73,11 +73,11 @@ impl Settling {
 impl Engine for Settling {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
-        let applied = self.engine.apply(window, answers, counters);
+        let applied = self.engine.apply(chunk, answers, counters);
         self.called();
         applied
     }

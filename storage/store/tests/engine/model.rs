@@ -1,4 +1,4 @@
-//! Random windows, compared with a simple map as the model.
+//! Random chunks, compared with a simple map as the model.
 
 use crate::harness::{Answered, PARTITIONS, Session, delete, get, put};
 use batchkv_protocol::{Operation, ValueDedup};
@@ -24,13 +24,13 @@ fn operation() -> impl Strategy<Value = Owned> {
     (any::<u8>(), key(), value_bytes)
 }
 
-fn check<E: Engine>(engine: &E, windows: &[Vec<Owned>], seen: Option<ValueDedup>) {
+fn check<E: Engine>(engine: &E, chunks: &[Vec<Owned>], seen: Option<ValueDedup>) {
     let mut model: BTreeMap<&[u8], Vec<u8>> = BTreeMap::new();
     let mut session = Session::new(engine);
     session.seen = seen;
-    for (number, window) in windows.iter().enumerate() {
+    for (number, chunk) in chunks.iter().enumerate() {
         let content = vec![number as u8; 6000];
-        let operations: Vec<Operation<'_>> = window
+        let operations: Vec<Operation<'_>> = chunk
             .iter()
             .map(|(kind, key, value_bytes)| match kind % 5 {
                 0 | 1 => get(key),
@@ -45,7 +45,7 @@ fn check<E: Engine>(engine: &E, windows: &[Vec<Owned>], seen: Option<ValueDedup>
                     .get(key.bytes())
                     .map_or(Answered::Missing, |value| Answered::Value(value.clone())),
                 Operation::Put { key, value } => {
-                    let key = window.iter().find(|owned| owned.1 == *key).unwrap();
+                    let key = chunk.iter().find(|owned| owned.1 == *key).unwrap();
                     model.insert(&key.1, value.to_vec());
                     Answered::Stored
                 }
@@ -64,26 +64,26 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn engines_agree_with_a_plain_map(windows in vec(vec(operation(), 1..70), 1..20)) {
-        check(&Dashmap::new(PARTITIONS, None), &windows, None);
-        check(&Partitioned::new(PARTITIONS, None), &windows, None);
+    fn engines_agree_with_a_plain_map(chunks in vec(vec(operation(), 1..70), 1..20)) {
+        check(&Dashmap::new(PARTITIONS, None), &chunks, None);
+        check(&Partitioned::new(PARTITIONS, None), &chunks, None);
         // The engine on disk is slow, so it runs only a quarter of the cases.
         #[cfg(feature = "lsm")]
-        if windows.len() % 4 == 0 {
-            check(&crate::lsm::Settling::new(), &windows, None);
+        if chunks.len() % 4 == 0 {
+            check(&crate::lsm::Settling::new(), &chunks, None);
         }
     }
 
     /// Runs of operations on one key, mostly gets, as the driver sends them. Keys of zeros differ only in their lengths.
     #[test]
     #[ignore = "full tier"]
-    fn references_change_no_answer(windows in vec(vec((key(), vec(operation(), 1..90)), 1..6), 1..12)) {
+    fn references_change_no_answer(chunks in vec(vec((key(), vec(operation(), 1..90)), 1..6), 1..12)) {
         let run = |(key, operations): (Vec<u8>, Vec<Owned>)| {
             let key: Vec<u8> = key.iter().map(|byte| byte % 2).collect();
             let kind = |kind: u8| if kind < 200 { 0 } else { kind };
             operations.into_iter().map(move |(it, _, value_bytes)| (kind(it), key.clone(), value_bytes))
         };
-        let windows: Vec<Vec<Owned>> = windows.into_iter().map(|runs| runs.into_iter().flat_map(run).collect()).collect();
-        check(&Partitioned::new(PARTITIONS, None), &windows, Some(ValueDedup::default()));
+        let chunks: Vec<Vec<Owned>> = chunks.into_iter().map(|runs| runs.into_iter().flat_map(run).collect()).collect();
+        check(&Partitioned::new(PARTITIONS, None), &chunks, Some(ValueDedup::default()));
     }
 }

@@ -4,7 +4,7 @@ use crate::harness::{Stream, delete, get, key_bytes_max, put};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::Record;
 use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position};
-use batchkv_store::{Dashmap, Engine, ExportCursor, Exportable, Partitioned, WindowOperation};
+use batchkv_store::{ChunkOperation, Dashmap, Engine, ExportCursor, Exportable, Partitioned};
 use proptest::collection::vec;
 use proptest::prelude::{Just, ProptestConfig, Strategy, prop_oneof, proptest};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,7 @@ fn apply(engine: &impl Engine, operation: Operation<'_>) {
         group: 0,
         operation: 0,
     };
-    let placed = WindowOperation {
+    let placed = ChunkOperation {
         position,
         partition: PARTITION,
         operation,
@@ -265,7 +265,7 @@ fn an_import_is_a_put<E: Exportable>(engine: &E) {
         assert_eq!(export_all(engine, 1)[&b"key"[..]], value);
     }
     let mut counters = Counters::default();
-    let placed = WindowOperation {
+    let placed = ChunkOperation {
         position: Position {
             group: 0,
             operation: 0,

@@ -6,8 +6,8 @@ use batchkv_protocol::listing::{ListedKeys, Listing};
 use batchkv_protocol::record::{Effect, Meta, Record, Update, decide};
 use batchkv_protocol::{AnswerBuffer, Counters, Operation, Position, Refusal};
 use batchkv_store::{
-    Dashmap, Engine as _, ExportCursor, Exportable, KeyLister, Partitioned, PlainOnly, Sweep,
-    WindowOperation, read_versions,
+    ChunkOperation, Dashmap, Engine as _, ExportCursor, Exportable, KeyLister, Partitioned,
+    PlainOnly, Sweep, read_versions,
 };
 use std::collections::BTreeSet;
 
@@ -35,7 +35,7 @@ fn take(engine: &impl Exportable, key: &[u8], effect: Effect<'static>) -> Option
 }
 
 fn is_hit(engine: &impl Exportable, key: &[u8], now: u64) -> bool {
-    let get = WindowOperation {
+    let get = ChunkOperation {
         position: Position {
             group: 0,
             operation: 0,
@@ -97,7 +97,7 @@ fn a_put_of_the_same_length_removes_version_and_deadline(engine: &impl Exportabl
         // The second put is as long as the old value together with its version and deadline.
         for value in [&[2; 32][..], &[2; 48]] {
             write(engine, key, &[1; 32], meta(9)).unwrap();
-            let put = WindowOperation {
+            let put = ChunkOperation {
                 position: Position {
                     group: 0,
                     operation: 0,

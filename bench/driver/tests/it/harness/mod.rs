@@ -20,7 +20,7 @@ use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, ImmediateExecutor};
 use batchkv_server::stats::Snapshot;
-use batchkv_store::{Engine, Partitioned, Usage, WindowOperation};
+use batchkv_store::{ChunkOperation, Engine, Partitioned, Usage};
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
@@ -123,12 +123,12 @@ struct Noting(Asked);
 impl Engine for Noting {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
         let mut asked = self.0.lock().unwrap();
-        for (done, placed) in window.iter().enumerate() {
+        for (done, placed) in chunk.iter().enumerate() {
             let is_put = matches!(placed.operation, Operation::Put { .. });
             let answer = if is_put {
                 Answer::Stored
@@ -142,7 +142,7 @@ impl Engine for Noting {
             let key = String::from_utf8_lossy(placed.operation.key().bytes());
             asked.push((is_put, key.parse().unwrap()));
         }
-        window.len()
+        chunk.len()
     }
 
     fn usage(&self) -> Usage {
@@ -230,7 +230,7 @@ impl Liar {
 impl Engine for Liar {
     fn apply(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
@@ -239,7 +239,7 @@ impl Engine for Liar {
             deleted,
             operations,
         } = &mut *self.state.lock().unwrap();
-        for (done, placed) in window.iter().enumerate() {
+        for (done, placed) in chunk.iter().enumerate() {
             *operations += 1;
             let lies = |lie| self.lie == lie && operations.is_multiple_of(LIE_ONE_IN);
             let key = placed.operation.key().to_vec();
@@ -292,7 +292,7 @@ impl Engine for Liar {
                 _ => unreachable!("only plain operations are sent"),
             }
         }
-        window.len()
+        chunk.len()
     }
 
     fn usage(&self) -> Usage {

@@ -1,4 +1,4 @@
-//! Executes the operations of a window in stages, so that their cache misses overlap.
+//! Executes the operations of a chunk in stages, so that their cache misses overlap.
 //!
 //! The first stage finds and prefetches each key's bucket, the second prefetches its record's block, and the last executes the
 //! operations. Between the stages each operation has a [`Hint`]. Most gets and puts need nothing else; where a hint does not suffice,
@@ -9,27 +9,27 @@ use super::get::NoValue;
 use super::hint::{Hint, ones};
 use super::key::Key;
 use super::words::{LINE_BYTES, copy_out};
-use crate::engine::{Delegate, WINDOW_OPERATIONS, WindowOperation, answer_delete, answer_put};
+use crate::engine::{CHUNK_OPERATIONS, ChunkOperation, Delegate, answer_delete, answer_put};
 use crate::system::prefetch;
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation};
 
 /// The buffer of answers is larger than the first-level cache, so a get prefetches the place of later answers.
 const ANSWERS_AHEAD_BYTES: usize = 6 * LINE_BYTES;
-/// The time of a window that has not asked for it yet. Every deadline has passed by then.
+/// The time of a chunk that has not asked for it yet. Every deadline has passed by then.
 const UNKNOWN_TIME: u64 = u64::MAX;
 
 impl Partitioned {
-    /// Applies up to [`WINDOW_OPERATIONS`] operations. Returns the number of those whose answers fitted.
+    /// Applies up to [`CHUNK_OPERATIONS`] operations. Returns the number of those whose answers fitted.
     #[inline(always)]
-    pub(super) fn apply_window<A: AnswerSink>(
+    pub(super) fn apply_chunk<A: AnswerSink>(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
-        self.apply_window_by(
-            window,
+        self.apply_chunk_by(
+            chunk,
             answers,
             counters,
             delegate,
@@ -40,28 +40,28 @@ impl Partitioned {
         )
     }
 
-    /// As [`apply_window`](Self::apply_window), but answers only the gets whose hints suffice. `execute` gets all other operations,
+    /// As [`apply_chunk`](Self::apply_chunk), but answers only the gets whose hints suffice. `execute` gets all other operations,
     /// and returns whether the answer fits.
     #[inline(always)]
-    pub(super) fn apply_window_by<A: AnswerSink>(
+    pub(super) fn apply_chunk_by<A: AnswerSink>(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
         execute: impl Fn(
             &mut Hint<'_, '_>,
-            &WindowOperation<'_>,
+            &ChunkOperation<'_>,
             &mut A,
             &mut Counters,
             &mut dyn Delegate<A>,
         ) -> bool,
     ) -> usize {
-        let mut hints = [None; WINDOW_OPERATIONS];
-        self.stage(window.iter(), &mut hints);
+        let mut hints = [None; CHUNK_OPERATIONS];
+        self.stage(chunk.iter(), &mut hints);
         let mut now = UNKNOWN_TIME;
         let mut unused = &mut hints[..];
-        for (executed, placed) in window.iter().enumerate() {
+        for (executed, placed) in chunk.iter().enumerate() {
             let [Some(hint), later @ ..] = unused else {
                 break;
             };
@@ -74,29 +74,29 @@ impl Partitioned {
             }
             unused = later;
         }
-        window.len()
+        chunk.len()
     }
 
-    /// As [`apply_window`](Self::apply_window), for a sink that takes repeats. Consecutive operations on a key share a hint.
+    /// As [`apply_chunk`](Self::apply_chunk), for a sink that takes repeats. Consecutive operations on a key share a hint.
     /// Each get checks the version of its bucket, and copies the value only if that has changed since the get before it.
     #[inline(always)]
     pub(super) fn apply_repeating<A: AnswerSink>(
         &self,
-        window: &[WindowOperation<'_>],
+        chunk: &[ChunkOperation<'_>],
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
     ) -> usize {
-        let (mut hints, starts) = ([None; WINDOW_OPERATIONS], run_starts(window));
-        self.stage(ones(starts).map(|at| &window[at]), &mut hints);
-        let ends = ones(starts).skip(1).chain([window.len()]);
+        let (mut hints, starts) = ([None; CHUNK_OPERATIONS], run_starts(chunk));
+        self.stage(ones(starts).map(|at| &chunk[at]), &mut hints);
+        let ends = ones(starts).skip(1).chain([chunk.len()]);
         let mut executed = 0;
         let mut now = UNKNOWN_TIME;
         for (hint, end) in hints.iter_mut().zip(ends) {
             let Some(hint) = hint else { break };
             // Whether the last answer is the value that the hint points to.
             let mut is_last = false;
-            for placed in &window[executed..end] {
+            for placed in &chunk[executed..end] {
                 let is_get = matches!(placed.operation, Operation::Get { .. });
                 let is_repeated =
                     is_last && is_get && hint.is_current() && answers.repeat(placed.position);
@@ -115,12 +115,12 @@ impl Partitioned {
     }
 
     /// Answers a get with the value that its hint points to. Returns `false`, and answers nothing, if the hint does not suffice or
-    /// the answer does not fit. `now` keeps the delegate's time for the window.
+    /// the answer does not fit. `now` keeps the delegate's time for the chunk.
     #[inline(always)]
     fn read_hinted<A: AnswerSink>(
         &self,
         hint: &mut Hint<'_, '_>,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         now: &mut u64,
         delegate: &mut dyn Delegate<A>,
@@ -161,7 +161,7 @@ impl Partitioned {
     fn execute<A: AnswerSink>(
         &self,
         hint: &mut Hint<'_, '_>,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
@@ -188,7 +188,7 @@ impl Partitioned {
     fn execute_other<A: AnswerSink>(
         &self,
         key: &Key<'_>,
-        placed: &WindowOperation<'_>,
+        placed: &ChunkOperation<'_>,
         answers: &mut A,
         counters: &mut Counters,
         delegate: &mut dyn Delegate<A>,
@@ -216,28 +216,28 @@ impl Partitioned {
     }
 }
 
-/// Passes `operations` to `apply` window by window, until it ends one early. Both return the number of applied operations.
+/// Passes `operations` to `apply` chunk by chunk, until it ends one early. Both return the number of applied operations.
 #[inline(always)]
-pub(super) fn in_windows(
-    operations: &[WindowOperation<'_>],
-    mut apply: impl FnMut(&[WindowOperation<'_>]) -> usize,
+pub(super) fn in_chunks(
+    operations: &[ChunkOperation<'_>],
+    mut apply: impl FnMut(&[ChunkOperation<'_>]) -> usize,
 ) -> usize {
     let mut applied = 0;
-    for window in operations.chunks(WINDOW_OPERATIONS) {
-        let executed = apply(window);
+    for chunk in operations.chunks(CHUNK_OPERATIONS) {
+        let executed = apply(chunk);
         applied += executed;
-        if executed < window.len() {
+        if executed < chunk.len() {
             break;
         }
     }
     applied
 }
 
-/// A bit for each operation of a window that does not have the same key and partition as the one before it.
+/// A bit for each operation of a chunk that does not have the same key and partition as the one before it.
 #[inline(always)]
-fn run_starts(window: &[WindowOperation<'_>]) -> u64 {
-    let mut starts = u64::from(!window.is_empty());
-    for (at, pair) in (1..).zip(window.windows(2)) {
+fn run_starts(chunk: &[ChunkOperation<'_>]) -> u64 {
+    let mut starts = u64::from(!chunk.is_empty());
+    for (at, pair) in (1..).zip(chunk.windows(2)) {
         let before = pair[0].operation.key();
         let key = pair[1].operation.key();
         let has_same_start = (key.word() == before.word()) & (key.len() == before.len());

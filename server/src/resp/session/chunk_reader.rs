@@ -1,6 +1,6 @@
-//! Reads consecutive commands into one window of the engine, as long as they consist of operations.
+//! Reads consecutive commands into one engine chunk, as long as they consist of operations.
 //!
-//! Anything else ends the window and stays in the input: another command, an incomplete one, an error. `input` then reads it.
+//! Anything else ends the chunk and stays in the input: another command, an incomplete one, an error. `input` then reads it.
 
 use std::cell::RefCell;
 
@@ -9,17 +9,17 @@ use super::{AdvanceContext, Session, Step};
 use crate::resp::arguments::LongCommand;
 use crate::resp::bytes::Bytes;
 use crate::resp::commands::{Command, Words};
+use crate::resp::engine_chunk::{ChunkMemory, EngineChunk};
 use crate::resp::parse;
 use crate::resp::redis_executor::RedisExecutor;
-use crate::resp::window::{Window, WindowMemory};
 
 thread_local! {
-    static MEMORY: RefCell<WindowMemory> = RefCell::new(WindowMemory::new());
+    static MEMORY: RefCell<ChunkMemory> = RefCell::new(ChunkMemory::new());
 }
 
 impl<X: RedisExecutor + ?Sized> Session<X> {
-    /// Submits a window from the start of `input`. `None` if no operation is there.
-    pub(super) fn read_window(
+    /// Submits a chunk from the start of `input`. `None` if no operation is there.
+    pub(super) fn read_chunk(
         &mut self,
         context: &mut AdvanceContext<'_, '_, X>,
         input: &mut Bytes,
@@ -36,14 +36,14 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         }
         MEMORY.with_borrow_mut(|memory| {
             let partitioning = self.operations.partitioning;
-            let mut window = memory.begin(
+            let mut chunk = memory.begin(
                 input.held(),
                 context.scratch.take(),
                 self.client.database,
                 partitioning,
             );
-            self.fill(context.executor, &mut window, within);
-            let operations = window.into_operations();
+            self.fill(context.executor, &mut chunk, within);
+            let operations = chunk.into_operations();
             let read = operations.len();
             let submitted = self.operations.submit(&operations, &mut context.replies);
             context.scratch.give_back(operations);
@@ -66,21 +66,21 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
     }
 
     /// Reads the rest of `within`, and then whole commands.
-    fn fill(&self, executor: &X, window: &mut Window<'_>, mut within: LongCommand) {
-        while within.left == 0 || window.read_arguments(within) {
-            window.read_gets_and_sets(self.client.peer.rights());
-            match self.begin_command(executor, window) {
+    fn fill(&self, executor: &X, chunk: &mut EngineChunk<'_>, mut within: LongCommand) {
+        while within.left == 0 || chunk.read_arguments(within) {
+            chunk.read_gets_and_sets(self.client.peer.rights());
+            match self.begin_command(executor, chunk) {
                 Some(rest) => within = rest,
                 None => return,
             }
         }
     }
 
-    /// Reads the next command, or the name of a long one, and returns its unread arguments. `None` ends the window.
+    /// Reads the next command, or the name of a long one, and returns its unread arguments. `None` ends the chunk.
     /// `read_command` meets each error again, and replies.
-    fn begin_command(&self, executor: &X, window: &mut Window<'_>) -> Option<LongCommand> {
-        let held = window.unread();
-        if window.is_full() || held.first() != Some(&b'*') {
+    fn begin_command(&self, executor: &X, chunk: &mut EngineChunk<'_>) -> Option<LongCommand> {
+        let held = chunk.unread();
+        if chunk.is_full() || held.first() != Some(&b'*') {
             return None;
         }
         let (count, begin) = parse::count(held).ok()??;
@@ -90,7 +90,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
             return None;
         }
         if let Some(long) = LongCommand::new(command.job, count - 1) {
-            window.count_command(name.end());
+            chunk.count_command(name.end());
             return Some(long);
         }
         let Ok(Some(words)) = &Words::read(held, begin, count) else {
@@ -101,8 +101,8 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         }
         let arguments = words.arguments();
         let (action, format) = self.as_operation(executor, command, arguments).ok()??;
-        window.count_command(words.end);
-        window.add(arguments[0].into(), action, format.tag());
+        chunk.count_command(words.end);
+        chunk.add(arguments[0].into(), action, format.tag());
         Some(LongCommand::default())
     }
 }

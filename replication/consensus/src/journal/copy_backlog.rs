@@ -7,15 +7,15 @@ const AHEAD_BYTES_MAX: usize = 4 << 20;
 
 /// The bytes by which the group is ahead; `None` while it is not copied.
 #[derive(Debug, Default)]
-pub(crate) struct CopyWindow(Cell<Option<usize>>);
+pub(crate) struct CopyBacklog(Cell<Option<usize>>);
 
 /// A copy in progress.
-pub(crate) struct OpenWindow<'a>(&'a CopyWindow);
+pub(crate) struct ActiveCopy<'a>(&'a CopyBacklog);
 
-impl CopyWindow {
-    pub(crate) fn open(&self) -> OpenWindow<'_> {
+impl CopyBacklog {
+    pub(crate) fn open(&self) -> ActiveCopy<'_> {
         self.0.set(Some(0));
-        OpenWindow(self)
+        ActiveCopy(self)
     }
 
     pub(super) fn appended(&self, bytes: usize) {
@@ -27,21 +27,21 @@ impl CopyWindow {
     }
 }
 
-impl OpenWindow<'_> {
-    /// Stops the group until the copy ends. Short entries may rewrite long records, so a window alone guarantees no end.
+impl ActiveCopy<'_> {
+    /// Stops the group until the copy ends. Short entries may rewrite long records, so a bound on the backlog alone guarantees no end.
     pub(crate) fn stop_group(&self) {
         self.0.appended(usize::MAX / 2);
     }
 
-    /// Half of each chunk is left to records, so that the copy ends. Returns whether the window is nearly empty.
+    /// Half of each chunk is left to records, so that the copy ends. Returns whether the backlog is nearly empty.
     pub(crate) fn copied(&self, bytes: usize) -> bool {
-        let CopyWindow(ahead) = self.0;
+        let CopyBacklog(ahead) = self.0;
         ahead.set(ahead.get().map(|ahead| ahead.saturating_sub(bytes / 2)));
         ahead.get() < Some(AHEAD_BYTES_MAX / 4)
     }
 }
 
-impl Drop for OpenWindow<'_> {
+impl Drop for ActiveCopy<'_> {
     fn drop(&mut self) {
         self.0.0.set(None);
     }
@@ -53,16 +53,16 @@ mod tests {
 
     #[test]
     fn a_group_waits_only_while_it_is_far_ahead_of_a_copy() {
-        let window = CopyWindow::default();
-        window.appended(2 * AHEAD_BYTES_MAX);
-        let copy = window.open();
+        let backlog = CopyBacklog::default();
+        backlog.appended(2 * AHEAD_BYTES_MAX);
+        let copy = backlog.open();
         assert!(copy.copied(100 * AHEAD_BYTES_MAX));
-        window.appended(AHEAD_BYTES_MAX + 100);
-        assert!(window.is_full());
+        backlog.appended(AHEAD_BYTES_MAX + 100);
+        assert!(backlog.is_full());
         assert!(!copy.copied(200));
-        assert!(!window.is_full());
-        window.appended(1);
+        assert!(!backlog.is_full());
+        backlog.appended(1);
         drop(copy);
-        assert!(!window.is_full());
+        assert!(!backlog.is_full());
     }
 }

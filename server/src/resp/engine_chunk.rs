@@ -1,11 +1,11 @@
-//! A window of the engine while it is read from the input.
+//! An engine chunk while it is read from the input.
 //!
-//! The pipeline may take only its first operations. So the window notes the place in the input after each one.
+//! The pipeline may take only its first operations. So the chunk notes the place in the input after each one.
 
 use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_protocol::{Key, Operation, Partitioning};
 use batchkv_security::Rights;
-use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation};
 
 use super::arguments::{LongCommand, Next};
 use super::database::Database;
@@ -15,37 +15,37 @@ use super::reply_tag::{Format, ReplyTag};
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct InputPlace {
-    /// No window has more than 64 commands of about 1 MiB.
+    /// No chunk has more than 64 commands of about 1 MiB.
     pub(super) at: u32,
-    /// The commands that the window has begun up to here.
+    /// The commands that the chunk has begun up to here.
     pub(super) commands: u32,
     /// Between commands it has no arguments left.
     pub(super) within: LongCommand,
 }
 
-/// The memory that a thread's windows use, one after the other.
-pub(super) struct WindowMemory {
+/// The memory that a thread's chunks use, one after the other.
+pub(super) struct ChunkMemory {
     copies: CopyBuffers,
-    places: [InputPlace; WINDOW_OPERATIONS],
+    places: [InputPlace; CHUNK_OPERATIONS],
 }
 
-impl WindowMemory {
+impl ChunkMemory {
     pub(super) fn new() -> Self {
         Self {
             copies: CopyBuffers::default(),
-            places: [InputPlace::default(); WINDOW_OPERATIONS],
+            places: [InputPlace::default(); CHUNK_OPERATIONS],
         }
     }
 
-    /// A window at the start of `held`. `operations` is empty.
+    /// A chunk at the start of `held`. `operations` is empty.
     pub(super) fn begin<'a>(
         &'a mut self,
         held: &'a [u8],
-        operations: Vec<WindowOperation<'a>>,
+        operations: Vec<ChunkOperation<'a>>,
         database: Database,
         partitioning: Partitioning,
-    ) -> Window<'a> {
-        Window {
+    ) -> EngineChunk<'a> {
+        EngineChunk {
             held,
             at: 0,
             commands: 0,
@@ -56,34 +56,34 @@ impl WindowMemory {
         }
     }
 
-    /// Ends the window. Returns the place after its `submitted` operations, if there are any.
+    /// Ends the chunk. Returns the place after its `submitted` operations, if there are any.
     pub(super) fn end(&mut self, submitted: usize) -> Option<InputPlace> {
         self.copies.shrink();
         self.places[..submitted].last().copied()
     }
 }
 
-pub(super) struct Window<'a> {
+pub(super) struct EngineChunk<'a> {
     held: &'a [u8],
     at: usize,
     commands: u32,
-    operations: Vec<WindowOperation<'a>>,
-    places: &'a mut [InputPlace; WINDOW_OPERATIONS],
+    operations: Vec<ChunkOperation<'a>>,
+    places: &'a mut [InputPlace; CHUNK_OPERATIONS],
     maker: OperationMaker<'a>,
     partitioning: Partitioning,
 }
 
-impl<'a> Window<'a> {
+impl<'a> EngineChunk<'a> {
     #[inline(always)]
     pub(super) fn is_full(&self) -> bool {
-        self.operations.len() >= WINDOW_OPERATIONS || self.maker.is_full()
+        self.operations.len() >= CHUNK_OPERATIONS || self.maker.is_full()
     }
 
     pub(super) fn unread(&self) -> &'a [u8] {
         &self.held[self.at..]
     }
 
-    pub(super) fn into_operations(self) -> Vec<WindowOperation<'a>> {
+    pub(super) fn into_operations(self) -> Vec<ChunkOperation<'a>> {
         self.operations
     }
 
@@ -138,7 +138,7 @@ impl<'a> Window<'a> {
                 within,
             };
             let operation = self.maker.make(key, Action::Get);
-            self.operations.push(WindowOperation {
+            self.operations.push(ChunkOperation {
                 position: Format::Plain.tag().encode(),
                 partition: self.partitioning.of(operation.key()),
                 operation,
@@ -179,7 +179,7 @@ impl<'a> Window<'a> {
         self.commands += 1;
     }
 
-    /// Adds the only operation of the command that was read last. The window must not be full.
+    /// Adds the only operation of the command that was read last. The chunk must not be full.
     #[inline(always)]
     pub(super) fn add(&mut self, key: Key<'a>, action: Action<'a>, tag: ReplyTag) {
         let operation = self.maker.make(key, action);
@@ -193,7 +193,7 @@ impl<'a> Window<'a> {
             commands: self.commands,
             within,
         };
-        self.operations.push(WindowOperation {
+        self.operations.push(ChunkOperation {
             position: tag.encode(),
             partition: self.partitioning.of(operation.key()),
             operation,

@@ -1,33 +1,33 @@
-//! Sets of a window's operations.
+//! Sets of a chunk's operations.
 
 use batchkv_protocol::{Key, Operation};
-use batchkv_store::{WINDOW_OPERATIONS, WindowOperation};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation};
 
-/// Some operations of a window, in their order.
+/// Some operations of a chunk, in their order.
 #[derive(Clone, Copy)]
-pub(super) struct WindowSubset<'a> {
-    pub(super) window: &'a [WindowOperation<'a>],
+pub(super) struct ChunkSubset<'a> {
+    pub(super) chunk: &'a [ChunkOperation<'a>],
     /// One bit for each operation, starting with the lowest.
     places: u64,
 }
 
-const _: () = assert!(WINDOW_OPERATIONS <= u64::BITS as usize);
+const _: () = assert!(CHUNK_OPERATIONS <= u64::BITS as usize);
 
-impl<'a> WindowSubset<'a> {
+impl<'a> ChunkSubset<'a> {
     #[inline]
-    pub(super) fn empty(window: &'a [WindowOperation<'a>]) -> Self {
-        Self { window, places: 0 }
+    pub(super) fn empty(chunk: &'a [ChunkOperation<'a>]) -> Self {
+        Self { chunk, places: 0 }
     }
 
     /// All but the gets. They are found without branches, because a branch on the kind of operation would be unpredictable.
     #[inline]
-    pub(super) fn writes(window: &'a [WindowOperation<'a>]) -> Self {
-        let bit = |(place, one): (usize, &WindowOperation<'_>)| {
+    pub(super) fn writes(chunk: &'a [ChunkOperation<'a>]) -> Self {
+        let bit = |(place, one): (usize, &ChunkOperation<'_>)| {
             u64::from(!matches!(one.operation, Operation::Get { .. })) << place
         };
-        let bits = window.iter().enumerate().map(bit);
+        let bits = chunk.iter().enumerate().map(bit);
         let places = bits.fold(0, |places, bit| places | bit);
-        Self { window, places }
+        Self { chunk, places }
     }
 
     #[inline]
@@ -36,8 +36,8 @@ impl<'a> WindowSubset<'a> {
     }
 
     #[inline]
-    pub(super) fn is_whole_window(&self) -> bool {
-        self.places.count_ones() as usize == self.window.len()
+    pub(super) fn is_whole_chunk(&self) -> bool {
+        self.places.count_ones() as usize == self.chunk.len()
     }
 
     #[inline]
@@ -56,7 +56,7 @@ impl<'a> WindowSubset<'a> {
         self
     }
 
-    /// Removes the first operation, and returns its place in the window.
+    /// Removes the first operation, and returns its place in the chunk.
     #[inline]
     pub(super) fn next_place(&mut self) -> Option<usize> {
         let place = (!self.is_empty()).then(|| self.places.trailing_zeros() as usize);
@@ -69,7 +69,7 @@ impl<'a> WindowSubset<'a> {
     pub(super) fn last_before(&self, end: usize, key: Key<'_>) -> Option<Operation<'a>> {
         let mut earlier = self.places & ((1 << end) - 1);
         while let Some(place) = earlier.checked_ilog2() {
-            let operation = self.window[place as usize].operation;
+            let operation = self.chunk[place as usize].operation;
             if operation.key().word() == key.word() && operation.key() == key {
                 return Some(operation);
             }
@@ -79,11 +79,11 @@ impl<'a> WindowSubset<'a> {
     }
 }
 
-impl<'a> Iterator for WindowSubset<'a> {
-    type Item = &'a WindowOperation<'a>;
+impl<'a> Iterator for ChunkSubset<'a> {
+    type Item = &'a ChunkOperation<'a>;
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.window.get(self.next_place()?)
+        self.chunk.get(self.next_place()?)
     }
 }
