@@ -172,16 +172,16 @@ def test_a_sentinel_that_knows_no_primary_looks_dead(servers: Servers) -> None:
 
 
 @pytest.mark.full
-def test_a_drain_dismisses_redis_py_but_a_probe_dismisses_nobody(servers: Servers) -> None:
+def test_a_drain_dismisses_redis_py_but_a_handshake_dismisses_nobody(servers: Servers) -> None:
     first = servers.start("--cluster", "--bootstrap", "--replicas", 1, "--partitions", 2, *SENTINEL)
     second = servers.start("--cluster", "--join", first.host, *SENTINEL)
     first.wait_for_whole_cluster()
     wait_for_contact([first, second])
     run("batchkv-admin", "--hosts", first.host, "pause-moves")
     # The handshake of StackExchange.Redis.
-    probe = servers.enter_context(closing(first.connect()))
-    probe.send(encode([b"SENTINEL", b"MASTERS"]) + encode([b"GET", b"tiebreak"]))
-    assert b"mymaster" in probe.reply() and probe.reply() == b"$-1\r\n"
+    handshake = servers.enter_context(closing(first.connect()))
+    handshake.send(encode([b"SENTINEL", b"MASTERS"]) + encode([b"GET", b"tiebreak"]))
+    assert b"mymaster" in handshake.reply() and handshake.reply() == b"$-1\r\n"
     plain = servers.enter_context(closing(first.connect()))
     assert plain.ask("PING") == b"+PONG\r\n"
     sentinel = redis.Sentinel([redis_address(first)])
@@ -191,7 +191,7 @@ def test_a_drain_dismisses_redis_py_but_a_probe_dismisses_nobody(servers: Server
 
     begin_drain(servers, first)
     assert following.reply() == b""
-    for peer in (probe, plain):
+    for peer in (handshake, plain):
         assert b"slave" in peer.ask("ROLE") and peer.ask("PING") == b"+PONG\r\n"
 
 

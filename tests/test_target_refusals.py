@@ -36,8 +36,8 @@ def store(command: str, directory: Path, port: int | None = None) -> Iterator[st
         pytest.skip(f"{words[0]} is not installed")
 
     def listens() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
+        with socket.socket() as connection:
+            return connection.connect_ex(("127.0.0.1", port)) == 0
 
     with subprocess.Popen(words, cwd=directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
         try:

@@ -305,8 +305,8 @@ fn a_reader_that_stops_is_cut_off_in_time() {
         let frames = stuck.request(64, |_, place| place.get(b"huge"));
         stuck.send(&frames);
         // Unread answers end the connection, so that a later write to it fails.
-        let probe = std::iter::repeat_n(framed(&one_get()), 1_000_000);
-        let ended = probe
+        let requests = std::iter::repeat_n(framed(&one_get()), 1_000_000);
+        let ended = requests
             .into_iter()
             .any(|bytes| stuck.stream.write_all(&bytes).is_err());
         assert!(ended, "the server kept a connection that does not read");

@@ -316,9 +316,9 @@ fn the_directory_answers_publishes_changes_and_is_copied() {
 }
 
 /// A context that tells the thread which has applied its proposal, after so many waiting gets.
-struct ThreadProbe(Option<usize>);
+struct ThreadContext(Option<usize>);
 
-impl ProposalContext for ThreadProbe {
+impl ProposalContext for ThreadContext {
     type Done = ThreadId;
 
     fn waiting_gets(&self) -> Option<usize> {
@@ -333,9 +333,9 @@ impl ProposalContext for ThreadProbe {
 }
 
 /// Whether the calling thread applies the proposal itself, as the next entry.
-fn is_inline(server: &mut Server<ThreadProbe>, bytes: Bytes, gets: Option<usize>) -> bool {
+fn is_inline(server: &mut Server<ThreadContext>, bytes: Bytes, gets: Option<usize>) -> bool {
     let index = server.machine.watch().newest() + 1;
-    let entries = vec![entry(index, vec![(bytes, Some(ThreadProbe(gets)))])];
+    let entries = vec![entry(index, vec![(bytes, Some(ThreadContext(gets)))])];
     wait(server.machine.apply(entries)).unwrap() == [thread::current().id()]
 }
 
@@ -380,13 +380,13 @@ fn only_entries_that_are_quick_for_certain_are_applied_without_the_worker() {
 
 #[test]
 fn a_short_entry_waits_for_the_job_of_its_worker() {
-    let mut server = server::<ThreadProbe>();
+    let mut server = server::<ThreadContext>();
     let view = server.machine.watch();
     let (finish, finished) = std::sync::mpsc::channel();
     let context = &mut Context::from_waker(Waker::noop());
     let mut job = pin!(view.on_worker(move || finished.recv().unwrap()));
     assert!(job.as_mut().poll(context).is_pending());
-    let proposal = (put(b"key", b"value"), Some(ThreadProbe(Some(0))));
+    let proposal = (put(b"key", b"value"), Some(ThreadContext(Some(0))));
     let mut applied = pin!(server.machine.apply(vec![entry(1, vec![proposal])]));
     assert!(applied.as_mut().poll(context).is_pending());
     assert_eq!(server.engine.records(server.slots.of(PARTITION)), 0);

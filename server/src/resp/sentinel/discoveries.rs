@@ -1,4 +1,4 @@
-//! Tells a library in Sentinel mode from a probe, if both send `SENTINEL MASTERS` to the Redis port.
+//! Tells a library in Sentinel mode from other clients, if both send `SENTINEL MASTERS` to the Redis port.
 //!
 //! redis-py finds its primary by that command. It keeps the connection open and idle, and opens others for its data.
 //! StackExchange.Redis sends it in every handshake, and goes on with other commands. `redis-cli` closes the connection.

@@ -243,9 +243,9 @@ mod tests {
     #[test]
     fn huge_pages_are_forbidden_only_while_they_have_holes() {
         // A kernel without huge pages refuses the advice, and QEMU ignores it.
-        let probe = memmap2::MmapMut::map_anon(HUGE_PAGE_BYTES).unwrap();
+        let mapping = memmap2::MmapMut::map_anon(HUGE_PAGE_BYTES).unwrap();
         let has_huge_pages =
-            probe.advise(memmap2::Advice::NoHugePage).is_ok() && is_forbidden(&probe);
+            mapping.advise(memmap2::Advice::NoHugePage).is_ok() && is_forbidden(&mapping);
         let words = Words::zeroed(2 * HUGE_PAGE_UNITS * UNIT_WORDS).unwrap();
         // On other CPUs, huge pages may be too large for the engine.
         let are_all_forbidden = !cfg!(target_arch = "x86_64") && is_forbidden(&words);
