@@ -53,7 +53,7 @@ FULL_SHARE = 0.75
 STEP_SECS_MAX = 600
 
 
-class Trial(ExitStack):
+class Scenario(ExitStack):
     """The servers of one seed. Its methods raise AssertionError for a fault of the store."""
 
     def __init__(self, kind: str, seed: int, container_mib: int, programs: Path, logs: Path) -> None:
@@ -204,7 +204,7 @@ def main() -> int:
     parser.add_argument("--kinds", nargs="+", choices=KINDS, default=KINDS)
     parser.add_argument("--container-mib", type=int, default=256, help="the memory of each server; at least 256")
     parser.add_argument("--bin-dir", type=Path, help="programs that are not to be built")
-    parser.add_argument("--logs", type=Path, default=CHECKOUT / "logs", help="gets a directory for each trial, with its disks")
+    parser.add_argument("--logs", type=Path, default=CHECKOUT / "logs", help="gets a directory for each scenario, with its disks")
     args = parser.parse_args()
     programs = (args.bin_dir or build((SERVER_BINARY, CLIENT_BINARY, ADMIN_BINARY))).resolve()
     args.logs.mkdir(exist_ok=True)
@@ -215,8 +215,8 @@ def main() -> int:
         for kind in args.kinds:
             logs = Path(tempfile.mkdtemp(prefix=f"budgets-{kind}-{seed}-", dir=args.logs.resolve()))
             try:
-                with Trial(kind, seed, args.container_mib, programs, logs) as trial:
-                    print(f"seed {seed}, {kind}: {trial.run()}", flush=True)
+                with Scenario(kind, seed, args.container_mib, programs, logs) as scenario:
+                    print(f"seed {seed}, {kind}: {scenario.run()}", flush=True)
             except AssertionError as fault:
                 has_failed = True
                 print(f"seed {seed}, {kind}: FAILED: {fault}; logs are in {logs}", flush=True)
