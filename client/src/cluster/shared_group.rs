@@ -83,15 +83,15 @@ pub(crate) struct SharedGroup {
     kind: GroupKind,
     connection_index: usize,
     bytes: usize,
-    members: Vec<GroupMember>,
-    /// The member that was used last.
+    parts: Vec<GroupPart>,
+    /// The part that was used last.
     current: usize,
     /// Number of operations that were refused for lack of memory or disk space, and the last such reason.
     capacity_refusals: usize,
     reason: Refusal,
 }
 
-struct GroupMember {
+struct GroupPart {
     due: DuePart,
     /// Its operations in the group.
     range: Range<usize>,
@@ -105,7 +105,7 @@ impl SharedGroup {
             kind: first.part().group_kind(),
             connection_index,
             bytes: 0,
-            members: Vec::new(),
+            parts: Vec::new(),
             current: 0,
             capacity_refusals: 0,
             reason: Refusal::OutOfMemory,
@@ -121,23 +121,23 @@ impl SharedGroup {
     fn add(&mut self, due: DuePart) {
         let (start, operations) = (self.operations(), due.part().operations.count());
         self.bytes += due.part().operations.bytes();
-        self.members.push(GroupMember {
+        self.parts.push(GroupPart {
             due,
             range: start..start + operations,
             outcomes: RequestOutcomes::with_operations(operations),
         });
     }
 
-    /// The member that has operation `index` of the group, and the operation's index in it. The index after the last
-    /// operation belongs to the last member.
+    /// The part that has operation `index` of the group, and the operation's index in it. The index after the last
+    /// operation belongs to the last part.
     #[inline]
-    fn member(&mut self, index: usize) -> (&mut GroupMember, usize) {
-        if !self.members[self.current].range.contains(&index) {
-            self.current = self.members.partition_point(|it| it.range.start <= index) - 1;
+    fn part_at(&mut self, index: usize) -> (&mut GroupPart, usize) {
+        if !self.parts[self.current].range.contains(&index) {
+            self.current = self.parts.partition_point(|it| it.range.start <= index) - 1;
         }
-        let member = &mut self.members[self.current];
-        let index = index - member.range.start;
-        (member, index)
+        let part = &mut self.parts[self.current];
+        let index = index - part.range.start;
+        (part, index)
     }
 
     fn count_refusal(&mut self, refusal: Answer<'_>) {
@@ -151,26 +151,26 @@ impl SharedGroup {
     #[cold]
     fn resend_remainders(self) {
         let needs = self
-            .members
+            .parts
             .iter()
-            .filter_map(|member| member.due.part().needs().max());
+            .filter_map(|part| part.due.part().needs().max());
         if needs
             .clone()
             .filter(|need| *need > MemoryNeed::Delete)
             .count()
             > 1
         {
-            for member in self.members {
-                self.sender.send(vec![member.due]);
+            for part in self.parts {
+                self.sender.send(vec![part.due]);
             }
             return;
         }
         let refused = needs.fold(MemoryNeed::Delete, Ord::max);
         let (mut remainders, mut next) = (Vec::new(), Vec::new());
-        for mut member in self.members {
-            match member.due.refuse_writes(refused, self.reason) {
-                true => remainders.push(member.due),
-                false => next.extend(member.due.end(member.outcomes)),
+        for mut part in self.parts {
+            match part.due.refuse_writes(refused, self.reason) {
+                true => remainders.push(part.due),
+                false => next.extend(part.due.end(part.outcomes)),
             }
         }
         // The next parts may have puts, so they share no group with the remainders.
@@ -203,20 +203,20 @@ impl PartitionGroup for SharedGroup {
 
     fn refused(&mut self, first: usize, refusal: Answer<'static>) {
         for index in first..self.operations() {
-            let (member, index) = self.member(index);
-            member.outcomes.take(index, refusal);
+            let (part, index) = self.part_at(index);
+            part.outcomes.take(index, refusal);
             self.count_refusal(refusal);
         }
     }
 
     fn is_wanted(&self) -> bool {
-        self.members.iter().any(|member| member.due.is_wanted())
+        self.parts.iter().any(|part| part.due.is_wanted())
     }
 }
 
 impl PipelinedRequest for SharedGroup {
     fn operations(&self) -> usize {
-        self.members.last().map_or(0, |last| last.range.end)
+        self.parts.last().map_or(0, |last| last.range.end)
     }
 
     fn write(&mut self, _index: usize, _frame: &mut RequestWriter<'_>) -> bool {
@@ -224,8 +224,8 @@ impl PipelinedRequest for SharedGroup {
     }
 
     fn write_some(&mut self, _index: usize, frame: &mut RequestWriter<'_>) -> usize {
-        for member in &self.members {
-            frame.encoded(&member.due.part().operations);
+        for part in &self.parts {
+            frame.encoded(&part.due.part().operations);
         }
         self.operations()
     }
@@ -233,22 +233,22 @@ impl PipelinedRequest for SharedGroup {
     #[inline]
     fn answer(&mut self, index: usize, answer: Answer<'_>) -> Result<(), AnswerMismatch> {
         let versions = self.kind.versions;
-        let (member, index) = self.member(index);
-        let kind = member.due.part().kind(index);
+        let (part, index) = self.part_at(index);
+        let kind = part.due.part().kind(index);
         kind.check_with_versions(&answer, versions)?;
         match answer {
             Answer::Value(stored) if versions => {
                 let (value, version) = stored.split_at(stored.len() - VERSION_BYTES);
-                member.outcomes.take_version(index, value, version);
+                part.outcomes.take_version(index, value, version);
             }
             Answer::Refused(Refusal::OutOfMemory | Refusal::DiskFull) => {
-                member.outcomes.take(index, answer);
+                part.outcomes.take(index, answer);
                 self.count_refusal(answer);
             }
             Answer::Refused(Refusal::Forgotten) if kind == OperationKind::Update => {
-                member.outcomes.forget(index)
+                part.outcomes.forget(index)
             }
-            answer => member.outcomes.take(index, answer),
+            answer => part.outcomes.take(index, answer),
         }
         Ok(())
     }
@@ -258,14 +258,14 @@ impl PipelinedRequest for SharedGroup {
         if self.kind.versions {
             return 0;
         }
-        let (member, index) = self.member(index);
-        let gets = repeat_n(OperationKind::Get, member.due.part().gets_from(index));
-        member.outcomes.take_values(index, gets, frame)
+        let (part, index) = self.part_at(index);
+        let gets = repeat_n(OperationKind::Get, part.due.part().gets_from(index));
+        part.outcomes.take_values(index, gets, frame)
     }
 
     fn fresh(&mut self, freshness: Freshness) {
-        for member in &mut self.members {
-            member.outcomes.freshness = Some(freshness);
+        for part in &mut self.parts {
+            part.outcomes.freshness = Some(freshness);
         }
     }
 
@@ -278,17 +278,17 @@ impl PipelinedRequest for SharedGroup {
         if self.capacity_refusals == self.operations() && !self.kind.only_reads {
             return self.resend_remainders();
         }
-        let end = |mut member: GroupMember| {
-            let Range { start, end } = member.range;
+        let end = |mut part: GroupPart| {
+            let Range { start, end } = part.range;
             if let Err(lost) = &outcome
                 && lost.answered < end
             {
                 let sent = lost.sent.clamp(start, end) - start;
-                member.outcomes.lose(sent, Arc::clone(&lost.cause));
+                part.outcomes.lose(sent, Arc::clone(&lost.cause));
             }
-            member.due.end(member.outcomes)
+            part.due.end(part.outcomes)
         };
-        let next = self.members.into_iter().filter_map(end);
+        let next = self.parts.into_iter().filter_map(end);
         self.sender.send(next.collect());
     }
 }
