@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from confinement import Confinement, why_not
 from logged_servers import LONE_MEMBER, Server, Servers, exclusive_address, wait_until
-from nemesis_budgets import Trial
+from nemesis_budgets import Scenario
 from support import CHECKOUT, NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, run
 from test_full_disk import disk, fill
 from test_redis_clients import Peer, encode
@@ -128,8 +128,8 @@ def test_a_cache_restarts_in_the_memory_in_which_it_ran(servers: Servers, tmp_pa
 @pytest.mark.deployments
 @pytest.mark.loaded_cluster
 def test_full_servers_keep_their_budgets_through_all_faults(tmp_path: Path, kind: str, seed: int) -> None:
-    with Trial(kind, seed, 256, PROGRAMS, tmp_path) as trial:
-        print(trial.run())
+    with Scenario(kind, seed, 256, PROGRAMS, tmp_path) as scenario:
+        print(scenario.run())
 
 
 @needs_root
@@ -173,7 +173,7 @@ def test_idle_http_connections_keep_no_copy_of_a_long_value(servers: Servers) ->
 
 @needs_root
 @pytest.mark.loaded_cluster
-def test_a_leader_with_room_takes_deletes_after_a_burst_has_filled_its_followers(servers: Servers, tmp_path: Path) -> None:
+def test_a_leader_with_free_space_takes_deletes_after_a_burst_has_filled_its_followers(servers: Servers, tmp_path: Path) -> None:
     with disk(tmp_path / "one", "250m") as (one, _), disk(tmp_path / "other", "300m") as (other, _):
         first = servers.start("--cluster", "--bootstrap", "--data-dir", tmp_path / "data")
         for small in (one, other):
@@ -230,7 +230,7 @@ def test_many_clients_that_do_not_read_long_values_do_not_end_a_full_server(conf
     assert {peer.ask("SET", "long", 10 * VALUE) for peer in peers} == {OK}
     for peer in peers:
         peer.send(b"GET long\r\n")
-    # None of them reads. So the others get their turns only when the first ones are closed.
+    # None of them reads. So the others get their reservations only when the first ones are closed.
     wait_until("closed connections", lambda: "closed for lack of buffers" in server.log.read_text())
     assert server.memory_mib() < 256
     assert server.ask("STRLEN", "long") == b":1000000\r\n"
