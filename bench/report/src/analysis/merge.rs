@@ -30,8 +30,8 @@ use crate::measurement::cluster_figures::ClusterFigures;
 use crate::measurement::counts::Account;
 use crate::measurement::latency::{Latencies, LatencyPart};
 use crate::verdict::{
-    Judgement, PLANNED_FAULTS, RunFacts, ServedRate, UNCHECKED_OF_STORES, Window,
-    counts_do_not_fit, is_of_a_client, judge, judge_one_of_several, judge_run,
+    Judgement, PLANNED_FAULTS, RunFacts, ServedRate, Window, counts_do_not_fit, is_of_a_client,
+    is_unchecked_of_a_store, judge, judge_one_of_several, judge_run,
 };
 
 /// On a busy machine a server is asked for its counts up to so late. In shorter windows that hides every difference.
@@ -199,9 +199,8 @@ fn events(dir: &Path) -> Option<serde_json::Value> {
 /// What the clients have found. What all of them say is said once.
 fn of_the_clients(clients: &[Client]) -> Judgement {
     let mut findings = united(clients, |it| &it.findings, |it| &mut it.reason);
-    let is_of_a_store = |reason: &str| UNCHECKED_OF_STORES.iter().any(|it| reason.ends_with(it));
     findings.retain(|it| {
-        is_of_a_client(&it.rule) || it.rule == PLANNED_FAULTS || is_of_a_store(&it.reason)
+        is_of_a_client(&it.rule) || it.rule == PLANNED_FAULTS || is_unchecked_of_a_store(it)
     });
     let mut checked = united(clients, |it| &it.checked, |it| &mut it.on);
     checked.retain(|it| is_of_a_client(&it.rule));

@@ -556,3 +556,36 @@ fn broken_samples_are_named() {
     fs::write(run.client(1).join(RESOURCES_FILE), "nonsense\n").unwrap();
     assert!(run.merge().summary.reasons[0].contains("resources.csv"));
 }
+
+#[test]
+fn a_merge_keeps_the_checks_that_a_store_made_impossible_in_todays_words_and_in_those_of_0_1_3() {
+    let mut facts = good();
+    facts.hides_evictions = true;
+    facts.has_moved_keys = true;
+    let mut findings = judge(&facts).findings;
+    findings.retain(|finding| finding.rule == "not-checked");
+    assert_eq!(findings.len(), 2);
+    for reason in [
+        "Not checked: evictions. The store does not count evicted records, so the run notices only those that a get misses; \
+         give the store room for all records.",
+        "Not checked: the operations that were unanswered when a server went down. The other checks allow that each took effect, \
+         or did not.",
+    ] {
+        findings.push(
+            serde_json::from_value(serde_json::json!({"rule": "not-checked", "reason": reason}))
+                .unwrap(),
+        );
+    }
+    let run = Run::new("unchecked");
+    let file = run.client(0).join(SUMMARY_FILE);
+    let mut summary: serde_json::Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    summary["findings"] = serde_json::to_value(&findings).unwrap();
+    fs::write(&file, summary.to_string()).unwrap();
+    let merged = run.merge().summary.findings;
+    for finding in findings {
+        assert!(
+            merged.iter().any(|it| it.reason.ends_with(&finding.reason)),
+            "{finding:?}"
+        );
+    }
+}

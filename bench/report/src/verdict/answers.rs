@@ -10,7 +10,8 @@ use super::timing::expiry_hint;
 use crate::measurement::counts::{Account, Checks, Kinds};
 use crate::text::{counted, grouped};
 
-/// These words begin the failure of a client that only missed another client.
+/// These words begin the failure of a client that only missed another client. `merge` sorts the stored findings of all releases by
+/// them, because a summary has no key for that fact. Do not reword them.
 pub const MISSES_A_CLIENT: &str = "All clients must";
 
 /// Whether a failure only says that another client has failed.

@@ -67,7 +67,7 @@ pub(crate) use resources::{LINK_FULL, is_store_on_loopback};
 pub use rules::markdown;
 pub(crate) use rules::verdict_of;
 use rules::{Check, RULES, place};
-pub(crate) use store::{PLANNED_FAULTS, UNCHECKED_OF_STORES};
+pub(crate) use store::{PLANNED_FAULTS, is_unchecked_of_a_store};
 pub use timing::gaps;
 pub use workload::skew_fault;
 

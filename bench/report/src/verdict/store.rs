@@ -10,10 +10,22 @@ const MOVED_KEYS: &str = "Not checked: the store's counts. It moved slots during
                           measure again for the figures of a cluster at rest.";
 const UNANSWERED: &str = "Not checked: the operations that were unanswered when a server went down. The other checks allow \
                           that each took effect, or did not.";
-/// The findings of `not-checked` that follow from no rule's outcome.
-pub(crate) const UNCHECKED_OF_STORES: [&str; 3] = [UNTOLD_EVICTIONS, MOVED_KEYS, UNANSWERED];
+/// The first words of those three findings, which follow from no rule's outcome. A summary has no key that tells them from other
+/// findings of `not-checked`, so `merge` recognises them by these words, also in the files of earlier releases. Do not reword them.
+const UNCHECKED_OF_STORES: [&str; 3] = [
+    "Not checked: evictions.",
+    "Not checked: the store's counts.",
+    "Not checked: the operations that were unanswered",
+];
 const NOT_CHECKED: &str = "not-checked";
 pub(crate) const PLANNED_FAULTS: &str = "planned-faults";
+
+/// Whether a stored finding is one of [`not_checked`]. A client's name may precede its reason.
+pub(crate) fn is_unchecked_of_a_store(finding: &Finding) -> bool {
+    UNCHECKED_OF_STORES
+        .iter()
+        .any(|words| finding.reason.contains(words))
+}
 
 pub(super) fn not_checked(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();
