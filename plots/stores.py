@@ -1,4 +1,4 @@
-"""The page of `run-study.sh stores`. Files of released programs have only `command`, `unit`, `bars`, `table` and `summary`."""
+"""The page of `run-study.sh stores`. Older result files have only `command`, `unit`, `bars`, `table` and `summary`."""
 
 from __future__ import annotations
 

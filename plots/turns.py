@@ -1,6 +1,6 @@
 """The page of the studies `compare`, `knee` and `replication-cost`, from page.json.
 
-Its key `sides` (compare) or `search` (knee) has the data of the chart. Files of released programs have neither.
+Its key `sides` (compare) or `search` (knee) has the data of the chart. Older result files have neither.
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ impl fmt::Display for Workload {
     }
 }
 
-/// A workload as typed.  The default is the standard benchmark.
+/// A workload as typed. The default is the standard benchmark.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
     /// Defines the mix and the chooser, unless the next two fields replace them.

@@ -6,13 +6,26 @@ use std::thread;
 
 use batchkv_bench::standard_job::{VALUE, map};
 use batchkv_protocol::limits::{BUFFER_BYTES_MAX, FRAME_TIME_MAX};
+use batchkv_protocol::record::{Effect, Record};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation};
+use batchkv_protocol::{Key, Refusal};
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_store::{ChunkOperation, Engine, Usage};
 
 struct NullEngine;
 
 impl Engine for NullEngine {
+    fn modify<'b>(
+        &self,
+        _: u32,
+        _: Key<'_>,
+        _: &'b mut Vec<u8>,
+        decide: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        decide(None);
+        Ok(())
+    }
+
     fn apply(
         &self,
         chunk: &[ChunkOperation<'_>],

@@ -51,7 +51,7 @@ impl DriverLink {
         let hello = ServerHello {
             magic: MAGIC,
             version: VERSION,
-            // The driver's flags decide whether a store can take updates, so the hello need not.
+            // The relay always offers updates. The driver has already refused workloads that this store cannot run.
             features: offered & (FEATURE_STATUS | FEATURE_UPDATES),
             server_index,
             threads,

@@ -58,7 +58,7 @@ impl RetryPolicy {
             Refusal::OutOfMemory | Refusal::DiskFull | Refusal::DiskFailed => {
                 self.may_be_applied.then_some(RetryDecision::Unknown)
             }
-            // An earlier leader may have known that the cluster is upgraded.
+            // An earlier leader may have known that the cluster has enabled updates.
             Refusal::NoUpdates => self.may_be_applied.then_some(RetryDecision::Again(None)),
             reason => reason.passes().then_some(RetryDecision::Again(None)),
         }

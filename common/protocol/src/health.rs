@@ -24,7 +24,7 @@ pub struct Health {
     pub silent: u64,
     /// Replicas that stopped because of a fault.
     pub stopped: u64,
-    /// Members that lack more than [`BEHIND_ENTRIES`] log entries, and live voters of which their leader cannot tell it.
+    /// Members that lack more than `BEHIND_ENTRIES` log entries, and live voters of which their leader cannot tell it.
     pub behind: u64,
     /// Partitions that are being copied to servers.
     pub copies: u64,

@@ -8,6 +8,8 @@ use std::{fs, io};
 /// It may also stand inside a text, because `cat` keeps the mark of each file.
 pub(crate) const BYTE_ORDER_MARK: char = '\u{FEFF}';
 
+const NOT_PEM: &str = "this is neither UTF-8 nor UTF-16 with a byte order mark: convert a binary file (DER) to PEM, or save the file as UTF-8";
+
 /// A file has a line in another encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("line {line} is neither UTF-8 nor UTF-16 with a byte order mark: save the file as UTF-8")]
@@ -50,9 +52,9 @@ pub fn decode_lossy(bytes: &[u8]) -> Result<String, NotText> {
 /// As [`decode_lossy`], with the lines that a parser of PEM expects: not indented, and with one boundary each.
 ///
 /// # Errors
-/// When the file is not text. The message also fits a binary certificate or key.
-pub fn decode_pem(bytes: &[u8]) -> Result<String, String> {
-    let text = decode_lossy(bytes).map_err(|fault| format!("this is no PEM: {fault}, in PEM"))?;
+/// When the file is not text, such as a certificate or key in DER.
+pub fn decode_pem(bytes: &[u8]) -> Result<String, &'static str> {
+    let text = decode_lossy(bytes).map_err(|_| NOT_PEM)?;
     let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }

@@ -14,13 +14,13 @@ const UNLIMITED: u64 = u64::MAX;
 
 /// The sender can apply updates, and proposals with a time.
 pub(crate) const FEATURE_UPDATES: u64 = 2;
-/// The features of every member. Bit 1 says that it admits puts by the free memory of all replicas. Bit 4 says that no program
-/// without updates can return under its id, or join through it.
+/// Every member announces the values 1, 2 and 4, because members of 0.1.3 expect them. The value 1 says that the sender admits puts by
+/// the free memory of all replicas. The value 4 says that no program without updates can return under its id, or join through it.
 pub(crate) const FEATURES: u64 = 1 | FEATURE_UPDATES | 4;
 /// No feature, but a state: the sender holds a partition twice while a snapshot replaces it, so its free memory is too low for the moment.
 /// A sender with a full disk sets it too, because its free memory does not follow the others' writes.
 pub(crate) const HAS_DUPLICATES: u64 = 8;
-/// Also states: its disk has no space for more records; and none for deletes either.
+/// These two bits are states, too: the sender's disk is too full for puts, or too full even for deletes.
 pub(crate) const DISK_IS_FULL: u64 = 16;
 pub(crate) const LOG_IS_FULL: u64 = 32;
 

@@ -1,7 +1,7 @@
 //! Deliberate faults, with which tests check that they detect such faults.
 //!
 //! Calls to this module in product code are only built with the feature `simulation`, and for real processes with the feature
-//! `mutants`. The environment variable [`VARIABLE`] then names the fault of the process.
+//! `mutants`. The environment variable `VARIABLE` then names the fault of the process.
 
 use std::cell::Cell;
 use std::env;
@@ -80,7 +80,7 @@ pub(crate) fn choose(mutant: Option<Mutant>) {
 /// Whether this is the selected fault of this thread's world, or of this process.
 ///
 /// # Panics
-/// When [`VARIABLE`] names an unknown fault. A test would otherwise search for a fault that does not exist.
+/// When `VARIABLE` names an unknown fault. A test would otherwise search for a fault that does not exist.
 #[must_use]
 pub fn is(mutant: Mutant) -> bool {
     CHOSEN.get().or_else(of_process) == Some(mutant)

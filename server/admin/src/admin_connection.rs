@@ -127,7 +127,7 @@ impl AdminConnection {
     pub(crate) fn details(&mut self) -> anyhow::Result<DetailedStatus> {
         match self.exchange(&Control::StatusRequest)? {
             Control::DetailedStatus(status) => Ok(status),
-            // A member that is still starting may have no details yet.
+            // A member of 0.1.3 has no details until it is ready.
             Control::FullStatus(status) => Ok(status.into()),
             _ => bail!(
                 "{} sent no details of its status: upgrade that server",

@@ -40,7 +40,7 @@ impl<X: Executor> BatchExecutor for X {
 /// Operations that belong to no group.
 pub struct UngroupedChunk<'a> {
     pub(crate) operations: &'a [ChunkOperation<'a>],
-    /// Present on a member, which executes only reads this way.
+    /// The confirmed replicas of a member, which executes only reads by this path. `None` outside a cluster.
     pub(crate) replicas: Option<&'a mut ConfirmedReplicas>,
     pub(crate) counters: &'a mut Counters,
 }

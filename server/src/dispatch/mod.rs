@@ -6,7 +6,7 @@
 //!                                                     '- writes, other reads: `forwarder` -> leaders --------'
 //! ```
 //!
-//! A protocol that streams has a [`Pipeline`] for each connection. Others call [`Store::execute`], which uses one.
+//! A protocol that streams has a `Pipeline` for each connection. Others call [`Store::execute`], which uses one.
 //! Neither shows which kind of server this is.
 
 pub(crate) mod batch_executor;

@@ -60,9 +60,7 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X> {
 
     fn new(context: &ThreadContext<X>) -> Self {
         let server = Arc::clone(&context.redis_state);
-        let mut session = Self::on_thread(context.dispatcher.clone(), server, context.thread);
-        session.identity = Some(context.identity.clone());
-        session
+        Self::on_thread(context.dispatcher.clone(), server, context.thread)
     }
 
     fn has_pending(&self) -> bool {

@@ -39,7 +39,7 @@ use super::task::Task;
 use super::transaction::{Transaction, Watch};
 use crate::budget::answer_limit::{AnswerLimit, SHORT_BYTES_MAX};
 use crate::dispatch::{Dispatcher, Drained};
-use crate::native::session::{ChunkBuffer, Progress, ServerIdentity};
+use crate::native::session::{ChunkBuffer, Progress};
 use crate::resp::redis_executor::RedisExecutor;
 use crate::stats::Stats;
 
@@ -76,7 +76,6 @@ pub struct Session<X: ?Sized> {
     sentinel: Sentinel,
     discovery: Discovery,
     dispatcher: Arc<Dispatcher<X>>,
-    pub(crate) identity: Option<Arc<ServerIdentity>>,
     server: Arc<ServerState>,
 
     counted: CountedConnection,
@@ -164,7 +163,6 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
             discovery: Discovery::No,
             counted: CountedConnection::new(Arc::clone(&server.counters[thread])),
             dispatcher,
-            identity: None,
             server,
             new_commands: 0,
             frames: 0,

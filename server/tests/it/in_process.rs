@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Answered, Peer, TIMEOUT};
 use batchkv_protocol::limits::{BUFFER_BYTES_MAX, FRAME_BYTES, SOCKET_SEND_BYTES, VALUE_BYTES_MAX};
+use batchkv_protocol::record::{Effect, Record};
 use batchkv_protocol::{Answer, AnswerFrame, AnswerSink, Control, Counters, PartitionMap};
+use batchkv_protocol::{Key, Refusal};
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::net::listeners::Listeners;
 use batchkv_server::stats::Snapshot;
@@ -76,6 +78,16 @@ fn with_engine(
 struct Faulty(Dashmap);
 
 impl Engine for Faulty {
+    fn modify<'b>(
+        &self,
+        _: u32,
+        _: Key<'_>,
+        _: &'b mut Vec<u8>,
+        _: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        unreachable!("the tests of this engine send no updates")
+    }
+
     fn apply(
         &self,
         chunk: &[ChunkOperation<'_>],
@@ -118,6 +130,16 @@ struct Pausing {
 }
 
 impl Engine for Pausing {
+    fn modify<'b>(
+        &self,
+        _: u32,
+        _: Key<'_>,
+        _: &'b mut Vec<u8>,
+        _: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        unreachable!("the tests of this engine send no updates")
+    }
+
     fn apply(
         &self,
         chunk: &[ChunkOperation<'_>],

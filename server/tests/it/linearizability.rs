@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 
 use batchkv_client::{Batch, Client, Options, Outcome};
 use batchkv_protocol::limits::BUFFER_BYTES_MAX;
+use batchkv_protocol::record::{Effect, Record};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, PartitionMap};
+use batchkv_protocol::{Key, Refusal};
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::net::listeners::{Listeners, ProtocolKind};
 use batchkv_store::{ChunkOperation, Dashmap, Engine, Partitioned, Usage};
@@ -281,6 +283,16 @@ impl<L: Fn(Operation<'_>) -> Option<Lie> + Send + Sync + 'static> Faulty<L> {
 }
 
 impl<L: Fn(Operation<'_>) -> Option<Lie> + Send + Sync + 'static> Engine for Faulty<L> {
+    fn modify<'b>(
+        &self,
+        _: u32,
+        _: Key<'_>,
+        _: &'b mut Vec<u8>,
+        _: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        unreachable!("the tests of this engine send no updates")
+    }
+
     fn apply(
         &self,
         chunk: &[ChunkOperation<'_>],

@@ -55,7 +55,7 @@ impl<'a, D: Directory> CheckpointWriter<'a, D> {
         })
     }
 
-    /// Adds a block of 1 to [`BODY_BYTES_MAX`] bytes.
+    /// Adds a block of 1 to `BODY_BYTES_MAX` bytes.
     ///
     /// # Errors
     /// The system's error. The checkpoint must then be dropped.

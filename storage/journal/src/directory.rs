@@ -17,7 +17,7 @@ pub trait Directory {
     /// Creates a file of `bytes` zeros, with its space allocated.
     ///
     /// # Errors
-    /// When a file of that name exists; the system's error, see [`is_no_space`](crate::is_no_space).
+    /// When a file of that name exists; the system's error, see `is_no_space`.
     fn create(&self, name: &str, bytes: u64) -> io::Result<Self::File>;
 
     /// Opens an existing file.

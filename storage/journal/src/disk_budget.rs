@@ -141,7 +141,7 @@ impl DiskBudget {
         self.plan().lacks_space()
     }
 
-    /// Whether they have grown so far that more would leave a checkpoint no space.
+    /// Whether the records have grown so far that further puts would leave no space for a checkpoint.
     pub fn has_spent_margin(&self) -> bool {
         self.plan().has_spent_margin()
     }

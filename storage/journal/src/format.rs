@@ -24,7 +24,7 @@ use crate::durability::MEMBER;
 
 /// Highest version of both formats. A single server writes it, so that programs without deadlines refuse its directory.
 pub(crate) const VERSION: u32 = 2;
-/// The same layout. A member writes it, because its cluster decides when older programs are refused.
+/// The same layout. A member writes it: the format of the member's identity makes older programs refuse its directory.
 const FIRST_VERSION: u32 = 1;
 /// Bytes of a header.
 pub(crate) const HEADER_BYTES: usize = 40;

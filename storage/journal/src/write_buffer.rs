@@ -17,7 +17,7 @@ impl WriteBuffer {
     }
 
     /// Appends a record, and returns its sequence number. `write` appends the body, of 1 to
-    /// [`BODY_BYTES_MAX`](crate::format::BODY_BYTES_MAX) bytes. `durable` is a sequence number up to which all records are
+    /// `BODY_BYTES_MAX` bytes. `durable` is a sequence number up to which all records are
     /// known to be synced.
     #[inline]
     pub fn append(&mut self, durable: u64, write: impl FnOnce(&mut Vec<u8>)) -> u64 {

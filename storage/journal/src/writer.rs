@@ -69,7 +69,7 @@ impl<F: File> Spare<F> {
     /// Allocates a spare segment of `bytes` bytes in the directory, which must have no other spare.
     ///
     /// # Errors
-    /// The system's error; see [`is_no_space`].
+    /// The system's error; see `is_no_space`.
     pub fn make<D: Directory<File = F>>(directory: &D, bytes: u64) -> io::Result<Self> {
         let file = directory.create(SPARE_SEGMENT, bytes)?;
         match file.sync() {

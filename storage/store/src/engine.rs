@@ -96,11 +96,7 @@ pub trait Engine: Send + Sync + 'static {
         decide: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
     ) -> Result<(), Refusal>
     where
-        Self: Sized,
-    {
-        let _ = (partition, key, buffer, decide);
-        Err(Refusal::NoUpdates)
-    }
+        Self: Sized;
 
     /// Begins to load the records of at most one chunk into the processor's cache.
     fn prefetch(&self, chunk: &[ChunkOperation<'_>]) {

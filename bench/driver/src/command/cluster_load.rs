@@ -58,8 +58,8 @@ impl ClusterLoad {
         Self {
             tasks,
             window,
-            // A full batch without a free slot in its window stops its task. So half is kept for those,
-            // and a silent partition stops the others later.
+            // A full batch blocks its task when the window is full. Partial batches may use only half of the window,
+            // so a silent partition blocks the task later.
             partial_window: window.div_ceil(2),
             has_waves: false,
         }

@@ -55,14 +55,14 @@ impl Buffer {
         }
     }
 
-    /// Whether it cannot take another operation, where so many steps make it full.
+    /// Whether the buffer is too full for another operation. `full_steps` is its limit in steps.
     #[inline]
     pub(super) fn is_full(&self, worker: &Worker, full_steps: usize) -> bool {
         let cluster = worker.cluster.as_ref();
         self.steps.len() >= full_steps || cluster.is_some_and(|it| it.is_full(self.bytes))
     }
 
-    /// Lets the operations that were generated ahead begin at the moment when the window got a free slot, if it has.
+    /// Operations that were generated ahead count as started when the window got a free slot.
     pub(super) fn start_ahead(&mut self, worker: &Worker) {
         let Some(freed) = self.inflight.freed().filter(|_| self.ahead > 0) else {
             return;

@@ -275,7 +275,7 @@ mod tests {
         open.measure(Some((begin, begin + MILLI * 12)));
         // Three since the batch was ready, at 2 ms, then each since its arrival: 3 x 8 + 7 + 6 + ... + 1 ms.
         assert_eq!(waits(&open, 10, 11), (52, 11));
-        // A slot was free before it was ready: all is the client's own.
+        // A slot was free before the batch was ready, so the client caused the whole delay.
         assert_eq!(waits(&open, 1, 11), (0, 63));
         open.measure(Some((begin + MILLI * 9, begin + MILLI * 11)));
         assert_eq!(waits(&open, 10, 11), (1, 2));

@@ -17,7 +17,7 @@ use crate::terminal::say;
 
 /// A running store gets its diagnosis when it has answered nothing for this long before the workload.
 const STALL_TIME: Duration = Duration::from_secs(2);
-/// The same in the calibration of the load, where a slow store needs up to 4 s for a round.
+/// The stall time during the calibration of the load. It is longer, because a slow store needs up to 4 s for a round.
 const CALIBRATION_STALL_TIME: Duration = Duration::from_secs(6);
 /// The time between two lines of progress. A fast store's cases end before the first line.
 const PROGRESS_PAUSE: Duration = Duration::from_secs(4);

@@ -37,7 +37,7 @@ impl Activity {
     fn label(self) -> Option<&'static str> {
         match self {
             Self::Survey => Some("survey"),
-            Self::Calibration => Some("calibration"),
+            Self::Calibration => Some("sizing"),
             Self::Draining => Some("draining"),
             Self::Audit => Some("audit"),
             Self::Reread => Some("reread"),

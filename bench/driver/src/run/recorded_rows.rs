@@ -6,7 +6,7 @@ use batchkv_report::history::linearizability::Linearizability;
 use super::run_outcome::RunOutcome;
 use crate::command::config::Config;
 
-/// The recorded histories.  `merge` checks the histories of all clients together.
+/// The recorded histories. `merge` checks the histories of all clients together.
 pub(super) fn histories(
     config: &Config,
     outcome: &RunOutcome,

@@ -52,7 +52,7 @@ impl ResourceFiles {
     }
 }
 
-/// The name follows from that of the resources, so the launcher gives the same flags to the programs of all releases.
+/// The threads' file lies beside the resources' file, with `threads-` in place of `resources-`.
 fn threads_path(resources: &Path) -> Option<PathBuf> {
     let (before, after) = resources.file_name()?.to_str()?.split_once("resources-")?;
     Some(resources.with_file_name(format!("{before}threads-{after}")))

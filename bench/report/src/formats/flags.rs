@@ -13,17 +13,6 @@ pub const BRIDGE_SCHEME: &str = "bridge://";
 #[serde(transparent)]
 pub struct Flags(BTreeMap<String, String>);
 
-/// How the clients have reached the store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum StoreAccess {
-    /// By batchkv's own protocol.
-    Native,
-    /// By the protocol of another store.
-    Relay,
-    /// Through a bridge beside each client.
-    Bridge,
-}
-
 impl From<BTreeMap<String, String>> for Flags {
     fn from(flags: BTreeMap<String, String>) -> Self {
         Self(flags)
@@ -40,20 +29,14 @@ impl Flags {
         self.text(name)?.parse().ok()
     }
 
-    fn store_access(&self) -> StoreAccess {
-        match self.text("hosts") {
-            Some(hosts) if hosts.starts_with(BRIDGE_SCHEME) => StoreAccess::Bridge,
-            Some(hosts) if hosts.contains("://") => StoreAccess::Relay,
-            _ => StoreAccess::Native,
-        }
-    }
-
     pub(crate) fn is_bridged(&self) -> bool {
-        self.store_access() == StoreAccess::Bridge
+        self.text("hosts")
+            .is_some_and(|hosts| hosts.starts_with(BRIDGE_SCHEME))
     }
 
     pub(crate) fn is_other_store(&self) -> bool {
-        self.store_access() != StoreAccess::Native
+        self.text("hosts")
+            .is_some_and(|hosts| hosts.contains("://"))
     }
 
     /// The name in another store's description, or else its URL. `None` for batchkv's own protocol.

@@ -26,7 +26,7 @@ pub(super) enum Check {
     Run(fn(&RunFacts) -> Checked),
     /// Looks at the figures of each client, and again at those of all.
     EachAndAll(fn(&RunFacts) -> Checked),
-    /// As `Client`, for a setting that becomes a doubt about throughput and latency if the second function holds.
+    /// Looks at one client. The finding is a setting, or a doubt about throughput and latency if the second function returns true.
     ClientOrDoubt(fn(&Facts) -> Checked, fn(&Facts) -> bool),
     /// Explains why other rules were not applied to a client. It has findings, but no line among the checked rules.
     Excuses(fn(&Facts) -> Vec<Finding>),

@@ -77,9 +77,9 @@ pub enum Refusal {
         "the user may not do that: gets need the role read, puts and deletes the role write. Increments and writes that return a value need both"
     )]
     NotAllowed,
-    /// The server, or another member of its cluster, does not know updates and listings.
+    /// The cluster was upgraded from a release without updates and listings, and not all its members have started since.
     #[error(
-        "a server is too old for expiry times, counters, conditions and listings: upgrade all servers"
+        "the cluster accepts expiry times, counters, conditions and listings only after all its members have started with this version: its log names the missing ones"
     )]
     NoUpdates,
     /// The time to live or the deadline is 0, or too far away.

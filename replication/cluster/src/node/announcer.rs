@@ -78,7 +78,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         let shared = &self.shared;
         if directory.has_updates() && shared.clock.enable_updates() {
             let message =
-                "all members have deadlines, counters and conditions: the cluster accepts them";
+                "all members have expiry times, counters and conditions: the cluster accepts them";
             notice!(INFO, shared.notice, "{message}");
         }
         match self

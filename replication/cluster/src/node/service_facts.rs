@@ -68,7 +68,7 @@ impl ServiceFacts {
         self.disk_shortages.lock().clone()
     }
 
-    /// The same for each one that has too little memory or disk space for a snapshot.
+    /// A sentence with the needed size and the cure for each member that has too little memory or disk space for a snapshot.
     #[must_use]
     pub fn waiting_snapshots(&self) -> Vec<String> {
         self.waiting_snapshots.lock().clone()

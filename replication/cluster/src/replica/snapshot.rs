@@ -11,7 +11,7 @@
 //! The alternative was a copy of the state at the entry at which the snapshot *began*. That needs the old value of each
 //! record that is written before it is copied: a read for each write, and memory for the value. This method needs
 //! neither. It works because the state contains its own entry index. The receiver's group continues after the entry at
-//! which the snapshot began, and the receiver skips entries up to the snapshot's own. `tests/replica/` compares both
+//! which the snapshot began, and the receiver skips entries up to the snapshot's own. `tests/it/replica/` compares both
 //! parts of this with a model. It also shows that the model detects three mutants: a snapshot without the writes made
 //! meanwhile, one with the session table of its beginning, and a receiver that does not skip entries.
 //!

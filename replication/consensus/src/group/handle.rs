@@ -37,7 +37,7 @@ pub(crate) struct HandleReceivers {
 }
 
 /// One group on one node, usable from any thread. It uses channels; no lock is held while a caller waits. Clones are cheap
-/// and share the same group. [`crate::limits::PROPOSALS_BYTES_MAX`] bounds the proposals that wait in its channels.
+/// and share the same group. `crate::limits::PROPOSALS_BYTES_MAX` bounds the proposals that wait in its channels.
 pub struct GroupHandle<S: StateMachine> {
     pub(super) machine: PhantomData<fn() -> S>,
     pub(super) node: u64,

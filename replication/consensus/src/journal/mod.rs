@@ -180,7 +180,7 @@ impl NodeJournal {
             // An older version wrote the journal; it did not record boot ids.
             None => is_weak && !is_new,
         };
-        // A directory that was only used with the policy `always` gets no such record, so older versions can read it.
+        // A directory that was only used with the policy `always` has lost nothing, and so needs no such record.
         let is_known = persistent.intact == Some(since) || !is_weak && persistent.intact.is_none();
         match persistent.has_forgotten {
             false if !is_known => journal.note_intact(since),

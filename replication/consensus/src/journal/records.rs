@@ -21,8 +21,7 @@
 //!                                                        includes the records after this one, whatever their numbers
 //! ```
 //!
-//! Kinds 10 and 11 are only written if `--sync` is or was `interval` or `none`. Older versions, which do not know these
-//! kinds, can therefore read all other directories.
+//! Kinds 10 and 11 are only written if `--sync` is or was `interval` or `none`.
 //!
 //! Entries, votes, positions and members have the same format as [between nodes](crate::wire).
 

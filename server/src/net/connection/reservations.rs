@@ -161,7 +161,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         if !self.held.is_empty() {
             return self.wait_at_gate(Progress::Waiting).await;
         }
-        // A reservation for an expected length is still there if the values are longer. The next one must then allow any length.
+        // If the values are longer than expected, the earlier reservation is still held. The next one must then allow any length.
         let has_reservation = self.reservations.bytes() > 0;
         self.flush().await?;
         let budget = &self.context.budget;

@@ -70,10 +70,9 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
 
     fn settings(&self, executor: &X) -> Settings {
         let evictor = executor.evictor();
-        let configured_bytes = self.identity.as_ref().and_then(|it| it.max_memory_bytes);
         Settings {
             is_durable: executor.is_durable(),
-            max_memory_bytes: executor.max_memory_bytes().or(configured_bytes),
+            max_memory_bytes: executor.max_memory_bytes(),
             eviction: evictor.map(|it| it.policy()),
             max_connections: self.server.max_connections,
         }

@@ -9,7 +9,7 @@ use lsm_tree::{AbstractTree, AnyTree};
 use super::compaction::FILE_BYTES;
 use super::{NO_SNAPSHOT, system};
 
-/// No more garbage counts, so a disk with more space sees no rewrite.
+/// At most this much garbage counts towards a rewrite, so a disk with more free space never triggers one.
 const GARBAGE_BYTES_MAX: u64 = 512 << 20;
 /// The live records may take this many times their share of the entries: tombstones count as entries, and lengths differ.
 const ESTIMATE_FACTOR: u64 = 3;

@@ -1,7 +1,9 @@
 //! The engine on disk, set up for the common suites, and tests of the guarantees that only this engine gives.
 
 use crate::harness::{Answered, PARTITIONS, Session, Stream, delete, get, put};
+use batchkv_protocol::Key;
 use batchkv_protocol::limits::KEY_BYTES_MAX;
+use batchkv_protocol::record::Effect;
 use batchkv_protocol::record::Record;
 use batchkv_protocol::{AnswerSink, Counters, Refusal};
 use batchkv_store::{
@@ -71,6 +73,16 @@ impl Settling {
 }
 
 impl Engine for Settling {
+    fn modify<'b>(
+        &self,
+        _: u32,
+        _: Key<'_>,
+        _: &'b mut Vec<u8>,
+        _: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        unreachable!("the tests of this engine send no updates")
+    }
+
     fn apply(
         &self,
         chunk: &[ChunkOperation<'_>],

@@ -16,6 +16,8 @@ use std::time::Duration;
 use batchkv_client::protocol::{Answer, AnswerSink, Counters, Operation, PartitionMap, Refusal};
 use batchkv_fakes::cluster::count;
 use batchkv_fakes::server::held_port;
+use batchkv_protocol::Key;
+use batchkv_protocol::record::{Effect, Record};
 use batchkv_server::config::{Config, EngineKind};
 use batchkv_server::executor::shared_map::SharedMap;
 use batchkv_server::executor::{Executor, ImmediateExecutor};
@@ -121,6 +123,16 @@ pub(crate) type Asked = Arc<Mutex<Vec<(bool, u64)>>>;
 struct Noting(Asked);
 
 impl Engine for Noting {
+    fn modify<'b>(
+        &self,
+        _: u32,
+        _: Key<'_>,
+        _: &'b mut Vec<u8>,
+        _: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        unreachable!("the tests of this engine send no updates")
+    }
+
     fn apply(
         &self,
         chunk: &[ChunkOperation<'_>],
@@ -228,6 +240,16 @@ impl Liar {
 }
 
 impl Engine for Liar {
+    fn modify<'b>(
+        &self,
+        _: u32,
+        _: Key<'_>,
+        _: &'b mut Vec<u8>,
+        _: impl FnOnce(Option<Record<'b>>) -> Effect<'b>,
+    ) -> Result<(), Refusal> {
+        unreachable!("the tests of this engine send no updates")
+    }
+
     fn apply(
         &self,
         chunk: &[ChunkOperation<'_>],
