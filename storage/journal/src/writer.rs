@@ -355,7 +355,7 @@ impl<D: Directory> Journal<D> {
         Ok(Some(rotation))
     }
 
-    /// Continues in the next segment alone, once the change [has run](SegmentRotation::run).
+    /// Continues in the next segment alone, once the change has run.
     ///
     /// # Errors
     /// The permanent fault of the journal, if it has one.
