@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import codecs
+import re
 from pathlib import Path
 
 NOT_TEXT = "it is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8"
+# The end-of-file mark that `copy` on Windows appends, and Unicode's line ends. Parsers take none of them for the end of a line,
+# so a comment before one would silently hide the rest of the file.
+INVISIBLE_SEPARATOR = re.compile("[\x1a\x85\u2028\u2029]")
 
 
 def read(path: Path) -> str:
@@ -28,4 +32,8 @@ def _decode(content: bytes, errors: str) -> str:
     # ASCII text in UTF-16 without a mark is also valid UTF-8, with a zero beside each character.
     if "\0" in text:
         raise ValueError(NOT_TEXT)
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    if found := INVISIBLE_SEPARATOR.search(text):
+        line = text.count("\n", 0, found.start()) + 1
+        raise ValueError(f"line {line} has the invisible character U+{ord(found[0]):04X}: replace it by an ordinary line end")
+    return text

@@ -8,13 +8,24 @@ use std::{fs, io};
 /// It may also stand inside a text, because `cat` keeps the mark of each file.
 pub(crate) const BYTE_ORDER_MARK: char = '\u{FEFF}';
 
-const NOT_PEM: &str = "this is neither UTF-8 nor UTF-16 with a byte order mark: convert a binary file (DER) to PEM, or save the file as UTF-8";
+/// The end-of-file mark that `copy` on Windows appends, and Unicode's line ends. Parsers take none of them for the end of a line,
+/// so a comment before one would silently hide the rest of the file.
+const INVISIBLE_SEPARATORS: [char; 4] = ['\u{1A}', '\u{85}', '\u{2028}', '\u{2029}'];
 
-/// A file has a line in another encoding.
+/// Why a file is not read as text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("line {line} is neither UTF-8 nor UTF-16 with a byte order mark: save the file as UTF-8")]
-pub struct NotText {
-    line: usize,
+pub enum NotText {
+    /// This line has another encoding.
+    #[error("line {0} is neither UTF-8 nor UTF-16 with a byte order mark: save the file as UTF-8")]
+    Encoding(usize),
+    /// A file of certificates or keys has another encoding, or is binary.
+    #[error(
+        "this is neither UTF-8 nor UTF-16 with a byte order mark: convert a binary file (DER) to PEM, or save the file as UTF-8"
+    )]
+    Pem,
+    /// This line has this invisible separator.
+    #[error("line {} has the invisible character U+{:04X}: replace it by an ordinary line end", .0, u32::from(*.1))]
+    Separator(usize, char),
 }
 
 /// The file's text, with lines that end with `\n`.
@@ -29,16 +40,17 @@ pub fn read(path: &Path) -> io::Result<String> {
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let text = decode_lossy(bytes)?;
     // Valid UTF-8 may contain the replacement character on purpose.
-    if str::from_utf8(bytes).is_ok() {
-        return Ok(text);
+    let is_utf_8 = str::from_utf8(bytes).is_ok();
+    match find(&text, &[char::REPLACEMENT_CHARACTER]) {
+        Some((line, _)) if !is_utf_8 => Err(NotText::Encoding(line)),
+        _ => Ok(text),
     }
-    refuse(char::REPLACEMENT_CHARACTER, text)
 }
 
 /// As [`read`], for formats that ignore all but ASCII: bytes of other encodings, such as Latin-1, become U+FFFD.
 ///
 /// # Errors
-/// When the text has a zero, as UTF-16 without a mark has beside each ASCII character.
+/// When the text has a zero, as UTF-16 without a mark has beside each ASCII character. Also when it has an invisible separator.
 pub fn decode_lossy(bytes: &[u8]) -> Result<String, NotText> {
     let text = match bytes {
         [0xFF, 0xFE, ..] => String::from_utf16le_lossy(bytes),
@@ -46,25 +58,34 @@ pub fn decode_lossy(bytes: &[u8]) -> Result<String, NotText> {
         _ => String::from_utf8_lossy(bytes).into_owned(),
     };
     let text = text.replace(BYTE_ORDER_MARK, "");
-    refuse('\0', text.replace("\r\n", "\n").replace('\r', "\n"))
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    if let Some((line, _)) = find(&text, &['\0']) {
+        return Err(NotText::Encoding(line));
+    }
+    match find(&text, &INVISIBLE_SEPARATORS) {
+        Some((line, separator)) => Err(NotText::Separator(line, separator)),
+        None => Ok(text),
+    }
 }
 
 /// As [`decode_lossy`], with the lines that a parser of PEM expects: not indented, and with one boundary each.
 ///
 /// # Errors
 /// When the file is not text, such as a certificate or key in DER.
-pub fn decode_pem(bytes: &[u8]) -> Result<String, &'static str> {
-    let text = decode_lossy(bytes).map_err(|_| NOT_PEM)?;
+pub fn decode_pem(bytes: &[u8]) -> Result<String, NotText> {
+    let text = decode_lossy(bytes).map_err(|fault| match fault {
+        NotText::Encoding(_) => NotText::Pem,
+        other => other,
+    })?;
     let text = text.replace("----------BEGIN", "-----\n-----BEGIN");
     Ok(text.lines().flat_map(|line| [line.trim(), "\n"]).collect())
 }
 
-/// Returns `text` unless it contains the `wrong` character.
-fn refuse(wrong: char, text: String) -> Result<String, NotText> {
-    match text.lines().position(|line| line.contains(wrong)) {
-        Some(index) => Err(NotText { line: index + 1 }),
-        None => Ok(text),
-    }
+/// The first of these `characters` in `text`, with the number of its line.
+fn find(text: &str, characters: &[char]) -> Option<(usize, char)> {
+    (1..)
+        .zip(text.lines())
+        .find_map(|(number, line)| Some((number, line.chars().find(|it| characters.contains(it))?)))
 }
 
 #[cfg(test)]
@@ -92,9 +113,9 @@ mod tests {
     #[test]
     fn utf_16_without_a_mark_is_refused_by_every_reader() {
         for saved in utf_16("a = 1\n") {
-            assert_eq!(decode(&saved), Err(NotText { line: 1 }));
-            assert_eq!(decode_lossy(&saved), Err(NotText { line: 1 }));
-            assert!(decode_pem(&saved).unwrap_err().contains("byte order mark"));
+            assert_eq!(decode(&saved), Err(NotText::Encoding(1)));
+            assert_eq!(decode_lossy(&saved), Err(NotText::Encoding(1)));
+            assert_eq!(decode_pem(&saved), Err(NotText::Pem));
         }
     }
 
@@ -105,8 +126,24 @@ mod tests {
             (b"\xFF\xFEa", 1),
             (b"\xFF\xFE\0\0a\0\0\0", 1),
         ] {
-            assert_eq!(decode(saved), Err(NotText { line }));
+            assert_eq!(decode(saved), Err(NotText::Encoding(line)));
         }
+    }
+
+    #[test]
+    fn an_invisible_separator_is_named_and_hides_no_setting() {
+        for (separator, name) in INVISIBLE_SEPARATORS
+            .iter()
+            .zip(["001A", "0085", "2028", "2029"])
+        {
+            let saved = format!("\n# a comment{separator}auth-file = \"users\"\n");
+            for decoded in [decode, decode_lossy, decode_pem].map(|read| read(saved.as_bytes())) {
+                let expected = format!("line 2 has the invisible character U+{name}");
+                assert!(decoded.unwrap_err().to_string().starts_with(&expected));
+            }
+        }
+        // In Windows-1252 this byte is an ellipsis.
+        assert_eq!(decode_lossy(b"# \x85\na=1").unwrap(), "# \u{FFFD}\na=1");
     }
 
     #[test]

@@ -34,6 +34,15 @@ def test_utf_16_without_a_mark_is_refused_with_the_cure(tmp_path: Path, encoding
         parse_hosts_file(path)
 
 
+@pytest.mark.parametrize("code", ["001A", "0085", "2028", "2029"])
+def test_an_invisible_separator_is_named_and_hides_no_setting(tmp_path: Path, code: str) -> None:
+    path = tmp_path / "file"
+    path.write_text(f"\n# a comment{chr(int(code, 16))}seed = 1\n", encoding="utf-8")
+    for read in (lambda: parse(["--config", str(path)]), lambda: parse(["-P", str(path)]), lambda: parse_hosts_file(path)):
+        with pytest.raises(UsageError, match=f"line 2 has the invisible character U.{code}"):
+            read()
+
+
 def test_only_the_lossy_reader_takes_latin_1(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(TEXT.encode("latin-1"))

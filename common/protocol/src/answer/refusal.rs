@@ -79,7 +79,7 @@ pub enum Refusal {
     NotAllowed,
     /// The cluster was upgraded from a release without updates and listings, and not all its members have started since.
     #[error(
-        "the cluster accepts expiry times, counters, conditions and listings only after all its members have started with this version: its log names the missing ones"
+        "the upgraded cluster has not enabled updates yet, such as expiry times, counters, transactions and puts over HTTP: start or remove the members that its log names"
     )]
     NoUpdates,
     /// The time to live or the deadline is 0, or too far away.

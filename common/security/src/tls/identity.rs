@@ -18,7 +18,8 @@ use crate::text_file::decode_pem;
 
 /// The certificates in a file, in PEM; at least one.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let text = decode_pem(&read(path, PUBLIC)?).map_err(|reason| FileError::new(path, reason))?;
+    let text = decode_pem(&read(path, PUBLIC)?)
+        .map_err(|fault| FileError::new(path, fault.to_string()))?;
     let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let found = found.map_err(|error| FileError::new(path, format!("this is no PEM: {error}")))?;
     match found.is_empty() {
@@ -167,8 +168,8 @@ impl<'a> Chain<'a> {
 
     /// Reads the certificate's key.
     pub(super) fn with_key(&self, path: &Path) -> Result<Arc<CertifiedKey>, FileError> {
-        let text =
-            decode_pem(&read(path, SECRET)?).map_err(|reason| FileError::new(path, reason))?;
+        let text = decode_pem(&read(path, SECRET)?)
+            .map_err(|fault| FileError::new(path, fault.to_string()))?;
         let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
             let reason =
                 "there is no private key in this file: it needs one in PEM, without a password";

@@ -93,7 +93,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
                 notice!(
                     WARN,
                     shared.notice,
-                    "expiry times, counters and conditions are refused until all members have announced them: upgrade, start or remove {}",
+                    "the cluster refuses updates such as expiry times and counters until all its members run this version: start or remove {}",
                     Vec::from_iter(servers).join(", ")
                 );
                 None
