@@ -1,7 +1,7 @@
 //! The patterns of `SCAN` and `KEYS`.
 
 /// The bytes with which every match begins.
-pub(crate) fn prefix(pattern: &[u8]) -> &[u8] {
+pub fn prefix(pattern: &[u8]) -> &[u8] {
     pattern
         .split(|byte| b"*?[\\".contains(byte))
         .next()
@@ -9,7 +9,7 @@ pub(crate) fn prefix(pattern: &[u8]) -> &[u8] {
 }
 
 /// Only the last star backtracks, so the work is at most the product of both lengths.
-pub(crate) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
     let mut star: Option<(&[u8], &[u8])> = None;
     while let [byte, after @ ..] = text {
         if let [b'*', rest @ ..] = pattern {

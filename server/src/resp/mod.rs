@@ -29,6 +29,10 @@ mod connection_commands;
 mod database;
 mod engine_chunk;
 mod get_and_set;
+#[allow(
+    unreachable_pub,
+    reason = "the feature `fuzzing` exports its functions"
+)]
 mod glob;
 mod info;
 mod inline;
