@@ -20,7 +20,7 @@ from user_shell import check_summary, read_json, write_script
 TOOLCHAIN = CHECKOUT / ".cache/cross/bin"
 BUILD = CHECKOUT / ".cache/cross-build"
 # These are stable in the Rust that the project requires, but not yet in the older one of TOOLCHAIN.
-LATER_FEATURES = "atomic_try_update"
+LATER_FEATURES = "atomic_try_update,str_from_utf16_endian"
 ARM = "aarch64-unknown-linux-gnu"
 MAC = "aarch64-apple-darwin"
 LINKER = "aarch64-linux-gnu-gcc"
