@@ -39,11 +39,15 @@ each_page_size = pytest.mark.parametrize("page_bytes", [4096, 65536])
 
 
 def cargo(target: str, line: str, code: int = 0) -> str:
+    # Only our crates get the features, because a dependency without `std` does not know those of `String`.
+    wrapper = BUILD / "with-later-features"
+    BUILD.mkdir(parents=True, exist_ok=True)
+    write_script(wrapper, f'exec "$@" -Z "crate-attr=feature({LATER_FEATURES})"')
     environment = own_build(BUILD) | {
         "PATH": f"{TOOLCHAIN}:{os.environ['PATH']}",
-        "RUSTC_WORKSPACE_WRAPPER": "",
+        "RUSTC_WORKSPACE_WRAPPER": str(wrapper),
         "RUSTC_BOOTSTRAP": "1",
-        "RUSTFLAGS": f"-D warnings -C lto=off -Z crate-attr=feature({LATER_FEATURES})",
+        "RUSTFLAGS": "-D warnings -C lto=off",
         "CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER": LINKER,
     }
     return output_of("cargo", *line.split(), "--locked", "--ignore-rust-version", f"--target={target}", env=environment, code=code)
