@@ -11,7 +11,7 @@ use crate::codec;
 
 const FORMAT: u8 = 1;
 /// The encoded defaults of the fields that a report may lack.
-const ABSENT_FIELDS: [u8; 4] = [0; 4];
+const ABSENT_FIELDS: [u8; 5] = [0; 5];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub(crate) struct ServiceReport {
@@ -38,6 +38,21 @@ pub(crate) struct ServiceReport {
     pub(crate) disk_shortage: Option<String>,
     /// The same while it has too little memory or disk space for a snapshot.
     pub(crate) waiting_snapshot: Option<String>,
+    /// An entry for each partition that has no leader in the sender's view.
+    pub(crate) leaderless: Vec<LeaderlessReport>,
+}
+
+/// What a server has of a partition without a leader. No leader reports the group then, so only its members know it.
+#[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
+pub(crate) struct LeaderlessReport {
+    pub(crate) partition: u32,
+    pub(crate) incarnation: u64,
+    /// Whether the server has a replica of this incarnation. An empty replica can vote, too.
+    pub(crate) has_replica: bool,
+    /// The index of the replica's last log entry.
+    pub(crate) last: u64,
+    /// The voters according to the replica's log. Empty if the replica has never received anything.
+    pub(crate) voters: Vec<u64>,
 }
 
 /// A database's number with its [`DatabaseCounts`].

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use crate::common::Server;
 use crate::common::cluster::{
-    bootstrap, check_all, connect, id_of, is_whole, join, kill, operate, order, put_all, until,
-    until_replicated,
+    bootstrap, check_all, connect, id_of, is_whole, join, key, kill, operate, order, put_all,
+    until, until_replicated,
 };
 use crate::common::running::runtime;
-use batchkv_protocol::ClusterStatus;
-use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest, PartitionStatus};
+use crate::common::{Server, directory, exclusive_address};
+use batchkv_protocol::operator::{
+    MemberRole, OperatorAnswer, OperatorRequest, PartitionStatus, ServerState,
+};
+use batchkv_protocol::{ClusterStatus, PartitionMap};
 
 /// The partitions that wait for an operator.
 fn lost(status: &ClusterStatus) -> Vec<u32> {
@@ -184,6 +186,78 @@ fn the_last_of_three_servers_recovers_directory_and_partitions() {
         put_all(&client, "two").await;
     });
     stop(others.into_iter().chain([third]));
+}
+
+/// After a restart, no member remembers the reports of the former leaders. Only the replicas themselves know their voters.
+#[test]
+#[ignore = "full tier"]
+fn partitions_are_recovered_when_half_of_the_servers_return_after_a_crash_of_all() {
+    let root = directory("half-return");
+    let start = |address: &str, more: &[&str]| {
+        let path = root.join(address);
+        let own = ["--listen", address, "--data-dir", path.to_str().unwrap()];
+        Server::start(&[&["--cluster", "--dead-secs", "10"], &own[..], more].concat())
+    };
+    let first = start(&exclusive_address(), &["--bootstrap", "--replicas", "2"]);
+    let seed = first.address.to_string();
+    let joining = |_| start(&exclusive_address(), &["--join", &seed]);
+    let mut servers: Vec<Server> = (0..5).map(joining).collect();
+    let any = first.address;
+    servers.push(first);
+    until(any, "servers with their shares", |status| {
+        is_whole(status) && status.servers.iter().all(|server| server.holds > 4)
+    });
+    order(any, OperatorRequest::PauseMoves);
+    runtime().block_on(async { put_all(&connect(any).await, "one").await });
+    until_replicated(any);
+    let before = until(any, "a whole cluster", is_whole);
+    let voters = before.directory.members.iter();
+    let voters = voters.filter(|member| member.role == MemberRole::Voter);
+    let returning: BTreeSet<u64> = voters.map(|member| member.id).take(3).collect();
+    let survivors_of = |partition: u32| -> Vec<u64> {
+        let members = before.partitions[partition as usize].group.members.iter();
+        let ids = members.map(|member| member.id);
+        ids.filter(|id| returning.contains(id)).collect()
+    };
+    servers.into_iter().for_each(kill);
+
+    let servers: Vec<Server> = std::thread::scope(|scope| {
+        let records = before.servers.iter();
+        let records = records.filter(|server| returning.contains(&server.id));
+        let starting: Vec<_> = records
+            .map(|server| scope.spawn(|| start(&server.address, &[])))
+            .collect();
+        starting.into_iter().map(|it| it.join().unwrap()).collect()
+    });
+    let any = servers[0].address;
+    order(any, OperatorRequest::ResumeMoves);
+    let expected: Vec<u32> = (0..16).filter(|it| survivors_of(*it).len() < 2).collect();
+    for server in &servers {
+        until(server.address, "the lost partitions", |status| {
+            let mut others = status.servers.iter().filter(|it| !it.is_heard());
+            others.all(|it| it.state == ServerState::Gone) && lost(status) == expected
+        });
+    }
+    for &partition in &expected {
+        let survivor = survivors_of(partition).pop();
+        let empty = *returning.iter().find(|id| Some(**id) != survivor).unwrap();
+        for server in servers.iter().filter(|_| survivor.is_some()) {
+            let reason = refusal(server.address, reset(partition, empty));
+            assert!(reason.contains("what is left"), "{reason}");
+        }
+        order(any, reset(partition, survivor.unwrap_or(empty)));
+    }
+    let after = until(any, "a whole cluster of three", is_whole);
+    runtime().block_on(async {
+        let client = connect(any).await;
+        let map = PartitionMap::fixed(after.partitions.len() as u32, 1).unwrap();
+        check_all(&client, |number, value| {
+            let partition = map.partition_of(&key(number));
+            let is_left = !survivors_of(partition).is_empty();
+            value == is_left.then(|| format!("one {number}")).as_deref()
+        })
+        .await;
+    });
 }
 
 fn stop(servers: impl IntoIterator<Item = Server>) {

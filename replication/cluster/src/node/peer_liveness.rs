@@ -4,6 +4,7 @@ pub use crate::gossip::SUSPECT_AFTER;
 
 use crate::directory::Directory;
 use crate::gossip::{GossipMessage, LeaderReport};
+use crate::service_report::LeaderlessReport;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -23,6 +24,8 @@ pub struct PeerLiveness {
 struct PeerContact {
     /// `None` before the first message.
     message: Option<GossipMessage>,
+    /// From the server's last service report.
+    leaderless: Vec<LeaderlessReport>,
     /// When the last message arrived; before the first message, the time at which the server became known.
     at: Duration,
     /// The time at which the server became known.
@@ -36,6 +39,7 @@ impl PeerLiveness {
         for server in directory.servers() {
             let contact = || PeerContact {
                 message: None,
+                leaderless: Vec::new(),
                 at: now,
                 known_since: now,
             };
@@ -48,6 +52,20 @@ impl PeerLiveness {
         if let Some(contact) = self.servers.get_mut(&from) {
             (contact.message, contact.at) = (Some(message), now);
         }
+    }
+
+    /// Stores what a server in the directory has of the partitions without a leader.
+    pub(crate) fn receive_leaderless(&mut self, from: u64, reports: Vec<LeaderlessReport>) {
+        if let Some(contact) = self.servers.get_mut(&from) {
+            contact.leaderless = reports;
+        }
+    }
+
+    /// A server's last report about a partition, if the partition had no leader in that server's view.
+    pub(crate) fn leaderless(&self, server: u64, partition: u32) -> Option<&LeaderlessReport> {
+        let reports = &self.servers.get(&server)?.leaderless;
+        let place = reports.binary_search_by_key(&partition, |report| report.partition);
+        reports.get(place.ok()?)
     }
 
     /// Handles a message that cannot be decoded: the sender is alive, and its last report remains valid.

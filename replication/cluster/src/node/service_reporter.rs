@@ -54,9 +54,14 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
     /// `None` if the server's announcement had no report.
     pub(super) fn receive(&mut self, from: u64, report: Option<ServiceReport>) {
         let before = self.reports.remove(&from).unwrap_or_default();
-        let Some(report) = report else {
+        let Some(mut report) = report else {
             return;
         };
+        let leaderless = std::mem::take(&mut report.leaderless);
+        self.shared
+            .peers
+            .lock()
+            .receive_leaderless(from, leaderless);
         if self.shared.directory().server(from).is_none() {
             return;
         }
@@ -74,6 +79,7 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
         self.decide_availability(view);
         self.add_up(view);
         self.collect_shortages(view);
+        self.own.leaderless = view.leaderless_reports();
     }
 
     fn collect_shortages(&mut self, view: &ClusterView<'_>) {

@@ -9,10 +9,53 @@
 
 use super::cluster_view::ClusterView;
 use crate::directory::Command;
+use crate::service_report::LeaderlessReport;
 
 impl ClusterView<'_> {
-    /// The voters of a partition's group, as far as this server knows: according to the last leader, else the local
-    /// member, else the directory's wanted servers.
+    /// This server's reports about the partitions without a leader, by rising partition.
+    pub(super) fn leaderless_reports(&self) -> Vec<LeaderlessReport> {
+        let partitions = (0..).zip(self.known_leaders());
+        let leaderless = partitions.filter(|(_, known)| {
+            known
+                .as_ref()
+                .is_none_or(|it| self.present_leader(it).is_none())
+        });
+        leaderless
+            .filter_map(|(partition, _)| self.replica_on(self.me, partition))
+            .collect()
+    }
+
+    /// What a server has of the partition's present incarnation. `None` if another server has not reported that.
+    fn replica_on(&self, server: u64, partition: u32) -> Option<LeaderlessReport> {
+        let incarnation = self
+            .directory
+            .partitions()
+            .get(partition as usize)?
+            .incarnation;
+        if server != self.me {
+            let report = self.peers.leaderless(server, partition);
+            return report.filter(|it| it.incarnation == incarnation).cloned();
+        }
+        let local = self.groups.get(&partition);
+        let status = local
+            .filter(|it| it.incarnation == incarnation)
+            .map(|it| &it.status);
+        Some(LeaderlessReport {
+            partition,
+            incarnation,
+            has_replica: status.is_some(),
+            last: status.map_or(0, |it| it.last),
+            voters: status.iter().flat_map(|it| it.voters()).collect(),
+        })
+    }
+
+    fn live_servers(&self) -> impl Iterator<Item = u64> {
+        let servers = self.directory.servers().iter().map(|server| server.id);
+        servers.filter(|id| self.is_alive(*id))
+    }
+
+    /// The voters of a partition's group, as far as this server knows: according to the last leader, else to the live replica with the
+    /// longest log. Without both, the directory's wanted servers count, unless all of them live and have reported that they lack data.
     pub(super) fn voters_of(&self, partition: u32) -> Vec<u64> {
         let Some(wanted) = self.directory.partitions().get(partition as usize) else {
             return Vec::new();
@@ -21,15 +64,38 @@ impl ClusterView<'_> {
             let voters = known.led.members.iter().filter(|member| member.votes);
             return voters.map(|voter| voter.server).collect();
         }
-        let local = self.groups.get(&partition);
-        let local = local.filter(|local| local.incarnation == wanted.incarnation);
-        let voters: Vec<u64> = local
-            .iter()
-            .flat_map(|local| local.status.voters())
-            .collect();
-        match voters.is_empty() {
-            true => wanted.replicas.clone(),
-            false => voters,
+        let replicas = self
+            .live_servers()
+            .filter_map(|id| self.replica_on(id, partition));
+        let longest = replicas
+            .filter(|it| !it.voters.is_empty())
+            .max_by_key(|it| it.last);
+        if let Some(longest) = longest {
+            return longest.voters;
+        }
+        // The directory replaces dead servers with live ones, but those get no data while the partition has no leader.
+        let is_empty = |id: &u64| self.is_alive(*id) && self.replica_on(*id, partition).is_some();
+        if wanted.replicas.iter().all(is_empty) {
+            return Vec::new();
+        }
+        wanted.replicas.clone()
+    }
+
+    /// The live servers that have data of a partition. Its `voters` come first: other servers count only if none of them has data.
+    fn servers_with_data(&self, partition: u32, voters: &[u64]) -> Vec<u64> {
+        let has_data = |id: &u64| {
+            let replica = self.replica_on(*id, partition);
+            !self.has_stopped(*id, partition)
+                && replica.map_or(voters.contains(id), |it| !it.voters.is_empty())
+        };
+        let (with_vote, others): (Vec<u64>, _) = self
+            .live_servers()
+            .filter(has_data)
+            .partition(|id| voters.contains(id));
+        if with_vote.is_empty() {
+            others
+        } else {
+            with_vote
         }
     }
 
@@ -55,13 +121,20 @@ impl ClusterView<'_> {
             return Err(format!("server {server} is silent: name one that is alive"));
         }
         let voters = self.voters_of(partition);
-        let has_some = |id: &u64| self.is_alive(*id) && !self.has_stopped(*id, partition);
-        let left: Vec<u64> = voters.iter().copied().filter(has_some).collect();
-        if 2 * left.len() > voters.len() {
+        let can_vote = |id: &u64| {
+            self.is_alive(*id)
+                && !self.has_stopped(*id, partition)
+                && self
+                    .replica_on(*id, partition)
+                    .is_none_or(|it| it.has_replica)
+        };
+        let (present, lost): (Vec<u64>, Vec<u64>) = voters.iter().copied().partition(can_vote);
+        if present.len() > lost.len() {
             return Err(format!(
                 "nothing is lost: a majority of the servers of partition {partition} is alive, and will elect a leader"
             ));
         }
+        let left = self.servers_with_data(partition, &voters);
         if !left.is_empty() && !left.contains(&server) {
             return Err(format!(
                 "server {server} has no data of partition {partition}: name {}, which has what is left",
@@ -69,7 +142,6 @@ impl ClusterView<'_> {
             ));
         }
         if !accept_data_loss {
-            let lost: Vec<u64> = voters.into_iter().filter(|id| !has_some(id)).collect();
             return Err(format!(
                 "writes that only {} had of partition {partition} would be lost, which --accept-data-loss allows; a server \
                  that only hangs or is unreachable still has them",
@@ -88,6 +160,7 @@ impl ClusterView<'_> {
 fn listed(servers: &[u64]) -> String {
     let ids: Vec<_> = servers.iter().map(u64::to_string).collect();
     match servers.len() {
+        0 => "its former servers".to_owned(),
         1 => format!("server {}", ids.concat()),
         _ => format!("servers {}", ids.join(", ")),
     }
