@@ -9,6 +9,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -180,6 +181,25 @@ def test_servers_come_and_go_with_the_load() -> None:
                 for pid in children(scaler.pid):
                     os.kill(pid, signal.SIGKILL)
                 scaler.kill()
+
+
+@pytest.mark.full
+@pytest.mark.loaded_cluster
+def test_the_autoscaler_gives_each_new_server_of_a_cluster_on_disks_a_directory(tmp_path: Path) -> None:
+    with server("--bootstrap", "--replicas", "1", "--data-dir", str(tmp_path / "first"), "--sync", "interval:1500ms") as first:
+        words = ["--hosts", first, "autoscale", "--executor", "local", "--min", "3", "--max", "3", "--ops-per-server", "1M"]
+        with subprocess.Popen([ADMIN, *words, "--cooldown-secs", "0"], stdout=subprocess.PIPE, text=True, cwd=tmp_path) as scaler:
+            try:
+                started = list(islice((line.split() for line in scaler.stdout if line.startswith("started")), 2))
+                until(first, "three servers", lambda seen: len(up(seen)) == 3)
+                assert json.loads(run("batchkv-admin", "--hosts", first, "status", "--json"))["partitions_without_majority_on_disks"] == []
+            finally:
+                for pid in children(scaler.pid):
+                    os.kill(pid, signal.SIGKILL)
+                scaler.kill()
+    directories = {tmp_path / line[line.index("--data-dir") + 1] for line in started}
+    assert len(directories) == 2 and all(any(directory.glob("*.log")) for directory in directories)
+    assert all(line[-2:] == ["--sync", "interval:1.5s"] for line in started)
 
 
 @pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGTERM])

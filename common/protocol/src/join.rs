@@ -2,7 +2,7 @@
 //! names.
 //!
 //! It connects as a peer. It may not know its cluster, its own id or the id of the other server, so all three are 0 in its
-//! hello. After the other server's hello it sends its request.
+//! hello. The hello's features have its [`DurabilityLevel`]. After the other server's hello it sends its request.
 //!
 //! ```text
 //! JoinRequest := tag 20 | token | address | peer address | machine | intent
@@ -14,6 +14,7 @@
 //!
 //! A server that is not yet a member itself answers without a hello.
 
+use crate::DurabilityLevel;
 use crate::frame::Malformed;
 use crate::hello::Role;
 use crate::limits::ADDRESS_BYTES_MAX;
@@ -43,6 +44,9 @@ pub struct JoinRequest {
     pub machine: u64,
     /// The purpose of the request.
     pub intent: Intent,
+    /// It travels in the hello of the request's connection, because older servers refuse a longer request.
+    #[wincode(skip)]
+    pub durability: Option<DurabilityLevel>,
 }
 
 /// The purpose of a [`JoinRequest`].

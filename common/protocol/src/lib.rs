@@ -32,6 +32,7 @@ mod answer_sink;
 pub mod availability;
 pub mod buffer;
 pub mod control;
+mod durability_level;
 pub mod frame;
 pub mod group_options;
 pub mod health;
@@ -61,6 +62,7 @@ pub use buffer::{ReceiveBuffer, SendBuffer};
 pub use control::{
     Control, Counters, DetailedStatus, ErrorFrame, FullStatus, MapFrame, ServerAddress, Status,
 };
+pub use durability_level::DurabilityLevel;
 pub use frame::Malformed;
 pub use group_options::{Ack, GroupOptions, Sequence};
 pub use hello::{ClientHello, Hello, Login, Role, ServerHello, ServerLimits};

@@ -7,6 +7,7 @@ use batchkv_protocol::operator::{
 };
 use serde_json::{Value, json};
 
+use crate::mixed_storage::MixedStorage;
 use crate::server_versions::{ServerVersion, ServerVersions};
 use crate::shortages::Shortages;
 use crate::text_output::{cluster_id, state};
@@ -17,6 +18,7 @@ pub(crate) fn status(
     other_clusters: &[OtherCluster],
     full_servers: &[u64],
     shortages: &Shortages,
+    mixed: &MixedStorage,
     versions: &ServerVersions,
 ) -> String {
     let others = other_clusters.iter();
@@ -41,6 +43,7 @@ pub(crate) fn status(
         "full_servers": full_servers,
         "full_disks": shortages.full_disks,
         "shortages": shortages.all_sentences().collect::<Vec<_>>(),
+        "partitions_without_majority_on_disks": mixed.partitions_at_risk,
         "other_clusters": others.map(other).collect::<Vec<_>>(),
     });
     format!("{whole:#}")

@@ -23,6 +23,7 @@ mod data_dir;
 mod drain;
 mod file_replacement;
 mod json_output;
+mod mixed_storage;
 mod replica_comparison;
 mod restore;
 mod server_versions;
@@ -185,10 +186,15 @@ fn show_status(hosts: &[String], json: bool, wait_secs: Option<u64>) -> anyhow::
         other => bail!("{}", refusal(&link, other)),
     };
     let versions = server_versions::of_members(&members);
-    Ok(match json {
-        true => json_output::status(&status, &others, &full, &shortages, &versions),
-        false => text_output::status(&status, &others, &full, &shortages, &versions),
-    })
+    let mixed = mixed_storage::MixedStorage::of(&status, &members);
+    let output = if json {
+        json_output::status
+    } else {
+        text_output::status
+    };
+    Ok(output(
+        &status, &others, &full, &shortages, &mixed, &versions,
+    ))
 }
 
 /// Returns a connection to any server that answers, and the id of the server that `server` names.

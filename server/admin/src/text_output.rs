@@ -9,6 +9,7 @@ use batchkv_protocol::operator::{
 use batchkv_protocol::store_state::StoreState;
 use batchkv_protocol::{ClusterStatus, DetailedStatus};
 
+use crate::mixed_storage::MixedStorage;
 use crate::server_versions::ServerVersions;
 use crate::shortages::Shortages;
 
@@ -18,6 +19,7 @@ pub(crate) fn status(
     other_clusters: &[OtherCluster],
     full_servers: &[u64],
     shortages: &Shortages,
+    mixed: &MixedStorage,
     versions: &ServerVersions,
 ) -> String {
     let other = |it: &OtherCluster| {
@@ -44,9 +46,15 @@ pub(crate) fn status(
             cluster_id(status.cluster),
             counted(status.replicas.into(), "replica"),
             counted(status.partitions.len() as u64, "partition"),
-            missing(&health, full_servers.len(), shortages, status.moves_paused),
+            missing(
+                &health,
+                full_servers.len(),
+                shortages,
+                mixed,
+                status.moves_paused
+            ),
             under_way(&health),
-            lost(status),
+            lost(status) + &not_on_disks(mixed),
             full(full_servers)
                 + &full_disks_text(&shortages.full_disks)
                 + &lines(shortages.all_sentences()),
@@ -107,10 +115,16 @@ fn missing(
     health: &Health,
     full_servers: usize,
     shortages: &Shortages,
+    mixed: &MixedStorage,
     moves_paused: bool,
 ) -> String {
     let faults = [
         (health.leaderless, "partition", "without a leader"),
+        (
+            mixed.partitions_at_risk.len() as u64,
+            "partition",
+            "without a majority on disks",
+        ),
         (health.missing, "replica", "missing"),
         (health.stopped, "replica", "stopped by a fault"),
         (health.silent, "server", "silent"),
@@ -146,6 +160,25 @@ fn lost(status: &ClusterStatus) -> String {
     format!(
         "\nmajority lost: {names}. Restart or reconnect the missing servers; if their data is gone, `{order} \
          --accept-data-loss` continues with the data of the remaining servers"
+    )
+}
+
+/// Names the partitions that depend on servers without a disk, and the cure.
+fn not_on_disks(mixed: &MixedStorage) -> String {
+    if mixed.partitions_at_risk.is_empty() {
+        return String::new();
+    }
+    let partitions: Vec<_> = mixed
+        .partitions_at_risk
+        .iter()
+        .map(u32::to_string)
+        .collect();
+    let servers: Vec<_> = mixed.servers_in_memory.iter().map(u64::to_string).collect();
+    format!(
+        "\nno majority on disks: partition {}. A crash of all servers can lose their records; restart server {} with --data-dir, \
+         one after the other",
+        partitions.join(", "),
+        servers.join(", ")
     )
 }
 

@@ -12,7 +12,8 @@ use batchkv_protocol::control::{
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::store_state::STORE_STATE_SETTING;
 use batchkv_protocol::{
-    Control, DetailedStatus, FullStatus, Hello, Role, SendBuffer, ServerHello, ServerLimits, Status,
+    Control, DetailedStatus, DurabilityLevel, FullStatus, Hello, Role, SendBuffer, ServerHello,
+    ServerLimits, Status,
 };
 use batchkv_telemetry::ThreadTimes;
 
@@ -61,6 +62,8 @@ pub struct ServerIdentity {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HandshakeResult {
     pub(crate) role: Role,
+    /// Only a server that asks to join tells it.
+    pub(crate) durability: Option<DurabilityLevel>,
     /// Answers may refer to earlier values.
     pub(crate) references: bool,
     /// Answer frames report the server's time.
@@ -101,6 +104,7 @@ impl ServerIdentity {
         self.answer(features).write(out);
         Ok(HandshakeResult {
             role: hello.role,
+            durability: DurabilityLevel::of_features(hello.features),
             references: features & FEATURE_REFERENCES != 0,
             timed: features & FEATURE_SERVER_TIME != 0,
             maps: features & FEATURE_MAP != 0,

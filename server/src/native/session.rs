@@ -353,7 +353,10 @@ impl<R: Send + 'static> Session<R> {
             Control::CountersRequest if self.has_pending() => return Ok(SessionStep::Blocked),
             Control::CountersRequest => Control::Counters(self.counters()).write(out),
             Control::StatusRequest => self.identity.status(greeted).write(out),
-            question => {
+            mut question => {
+                if let Control::JoinRequest(request) = &mut question {
+                    request.durability = greeted.durability;
+                }
                 let admin_api = admin_api.filter(|_| is_admin_request(greeted.role, &question));
                 let admin_api = admin_api.ok_or(ProtocolError::Unexpected)?;
                 if !self.peer.rights().include(Rights::ADMIN) {

@@ -11,6 +11,7 @@ mod backups;
 mod bad_input;
 mod bootstrap;
 mod cluster;
+mod cluster_durability;
 mod cluster_restart;
 mod common;
 mod consistency_levels;

@@ -6,7 +6,7 @@ use crate::common::cluster::{
     write_until,
 };
 use crate::common::running::runtime;
-use crate::common::{TIMEOUT, admin, directory, exclusive_address};
+use crate::common::{TIMEOUT, admin, directory, exclusive_address, wait_until};
 use batchkv_client::{Batch, Client, Expiry, Outcome, Update};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -213,6 +213,31 @@ fn a_cluster_of_the_release_is_upgraded_and_each_increment_counts_once() {
             await_version(&seed, batchkv_version::VERSION);
         });
     }
+}
+
+/// The release let a server without a disk join a cluster on disks.
+#[test]
+#[ignore = "full tier"]
+fn a_mixed_cluster_of_the_release_is_upgraded() {
+    let _lock = lock_for_load();
+    let released = released_server();
+    let mut members = cluster(&released, 1, "3", Some(directory("upgraded-mixed")));
+    let seed = members[0].listen.clone();
+    for _ in 0..2 {
+        let mut in_memory = Member::new(None);
+        in_memory.start(&released, &["--join", &seed]);
+        members.push(in_memory);
+    }
+    until(seed.parse().unwrap(), "a whole released cluster", is_whole);
+    let names_partitions = || {
+        let status = admin(&["--hosts", &seed, "status"]);
+        status.contains("16 partitions without a majority on disks")
+    };
+    wait_until("the status never names the partitions", names_partitions);
+    // The second round restarts members that have announced their durability.
+    let _members = roll(roll(members));
+    await_version(&seed, batchkv_version::VERSION);
+    wait_until("the status never names the partitions", names_partitions);
 }
 
 /// Waits until the status shows this version for all three members.

@@ -25,6 +25,15 @@ pub(super) async fn answer<E: Exportable, P: ProposalContext>(
             },
         };
     }
+    if let Some(level) = request.durability
+        && let Err(reason) = shared
+            .durability
+            .lock()
+            .admit(&directory, &request.address, level)
+    {
+        let reason = reason.to_owned();
+        return JoinAnswer::Refused { reason };
+    }
     let command = Command::Join {
         cluster: None,
         server: ServerDescription {

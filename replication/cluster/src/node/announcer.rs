@@ -40,6 +40,7 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         Announcement {
             features: FEATURES
                 | self.shared.disks.features()
+                | self.shared.durability.lock().own.features()
                 | (u64::from(is_memory_distorted) * HAS_DUPLICATES),
             memory,
             unix_nanos: Some(self.shared.wall_clock.unix_nanos()),
@@ -50,6 +51,11 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         let now = self.shared.started.elapsed();
         self.shared.member_memory.receive(from, announcement, now);
         self.shared.disks.receive(from, announcement.features);
+        let directory = self.shared.directory();
+        self.shared
+            .durability
+            .lock()
+            .receive(&directory, from, announcement.features);
         self.gate.receive(from, announcement.features);
         if let Some(wall) = announcement.unix_nanos.map(Duration::from_nanos) {
             self.clocks.receive(from, wall, self.shared.clock.elapsed());

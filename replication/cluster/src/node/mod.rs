@@ -14,7 +14,7 @@
 //! | job | modules |
 //! |---|---|
 //! | become a member | `start`, `settings`, `restore`, `join`, `own_name` |
-//! | find and add other servers | `discovery`, `forward_limit`, `admission` |
+//! | find and add other servers | `discovery`, `forward_limit`, `admission`, `member_durability` |
 //! | decide, without I/O | `cluster_view`, [`reconcile`], `directory_voters`, `readiness`, `unsafe_recovery` |
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
 //! | admit puts and snapshots | `member_memory`, `member_disks`, `catch_up` |
@@ -49,6 +49,7 @@ mod leader_transfer;
 mod local_groups;
 mod member_clocks;
 mod member_disks;
+mod member_durability;
 mod member_memory;
 mod outcome_release;
 mod own_name;

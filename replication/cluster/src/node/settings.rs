@@ -1,7 +1,8 @@
 //! The settings that a member starts with.
 
 use crate::state_machines::ContainerMemory;
-use batchkv_journal::Durability;
+use batchkv_journal::{Durability, SyncPolicy};
+use batchkv_protocol::DurabilityLevel;
 use batchkv_security::AccessControl;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -41,6 +42,16 @@ pub struct NodeSettings {
     pub durability: Option<Durability>,
     /// Called with messages for the operator.
     pub notice: Arc<dyn Fn(String) + Send + Sync>,
+}
+
+impl NodeSettings {
+    pub(super) fn durability_level(&self) -> DurabilityLevel {
+        match self.durability.as_ref().map(|it| it.sync) {
+            None => DurabilityLevel::Memory,
+            Some(SyncPolicy::Interval(_) | SyncPolicy::None) => DurabilityLevel::Unsynced,
+            Some(SyncPolicy::Always) => DurabilityLevel::Synced,
+        }
+    }
 }
 
 /// How a server becomes a member.

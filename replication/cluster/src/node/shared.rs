@@ -7,6 +7,7 @@ use super::forward_limit::ForwardLimit;
 use super::identity::Identity;
 use super::local_groups::LocalGroups;
 use super::member_disks::MemberDisks;
+use super::member_durability::MemberDurability;
 use super::member_memory::MemberMemory;
 use super::peer_liveness::PeerLiveness;
 use super::service_facts::ServiceFacts;
@@ -91,6 +92,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     /// Clients may not find the server yet, see [`own_name`](super::own_name).
     pub(super) awaits_name: AtomicBool,
     pub(super) disks: Arc<MemberDisks>,
+    pub(super) durability: Mutex<MemberDurability>,
     /// Snapshots that operators read.
     pub(super) snapshots: Snapshots,
     /// Partitions whose leadership an operator transferred away from this server, with the new leaders.

@@ -6,6 +6,7 @@ use super::identity::Identity;
 use super::join::driver::Joiner;
 use super::local_groups::LocalGroups;
 use super::member_disks::MemberDisks;
+use super::member_durability::MemberDurability;
 use super::member_memory::MemberMemory;
 use super::peer_liveness::PeerLiveness;
 use super::restore::{EngineFactory, RestoredServer, RestoredStore};
@@ -36,6 +37,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
     let joiner = Joiner::run(&settings, &mut restored).await?;
     let has_returned = restored.identity.is_some();
     let mut identity = joiner.identity(restored.identity);
+    let durability = MemberDurability::new(identity.server, settings.durability_level());
     let (access, notice) = (&settings.access, &settings.notice);
     let mut peers = PeerLiveness::default();
     peers.cofounders = joiner.cofounders;
@@ -102,6 +104,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         is_leaving: AtomicBool::new(false),
         awaits_name: AtomicBool::new(false),
         disks: Arc::new(MemberDisks::new(disk_state)),
+        durability: Mutex::new(durability),
         snapshots: Snapshots::new(settings.move_bytes_per_second),
         transferred: Mutex::default(),
         other_clusters: Mutex::default(),

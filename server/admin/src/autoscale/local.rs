@@ -36,14 +36,16 @@ impl Starter for Local {
         // The system chooses the port. The host is the one at which the other servers are reached.
         let first = up(cluster).next().context("no server is up")?;
         let (host, _) = { first.address.rsplit_once(':') }.context("a server has no port")?;
+        let flags = self.words.flags(&format!("{host}:0"), cluster)?;
+        let line = shlex::try_join(flags.iter().map(String::as_str))?;
         let child = Command::new(program)
-            .args(self.words.flags(&format!("{host}:0"), cluster))
+            .args(flags)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .process_group(0)
             .spawn()
             .with_context(|| program.display().to_string())?;
-        let started = format!("{} as process {}", program.display(), child.id());
+        let started = format!("process {}: {} {line}", child.id(), program.display());
         self.children.push(child);
         Ok(started)
     }

@@ -9,6 +9,7 @@ mod kubernetes;
 mod local;
 mod policy;
 mod ssh;
+mod start_command;
 mod time_limit;
 
 use std::convert::Infallible;
@@ -27,6 +28,7 @@ use batchkv_protocol::{ClusterStatus, OperatorRequest};
 use crate::text_output::{counted, surplus_servers};
 use crate::{PROGRAM, admin_connection, drain};
 use policy::{Decision, Policy, Sample, decide};
+use start_command::StartCommand;
 
 /// Time between two status requests.
 const LOOK_TIME: Duration = Duration::from_secs(1);
@@ -68,7 +70,8 @@ pub(crate) struct Autoscale {
     /// The program of new servers [default: the batchkv-server beside this program; over ssh the one in PATH]
     #[arg(long, value_name = "FILE")]
     server_program: Option<PathBuf>,
-    /// Further flags for new servers, as one argument: '--threads 2 --data-dir /data'
+    /// Further flags for new servers, as one argument: '--threads 2 --data-dir /data'. In a cluster on disks, a new server gets a
+    /// data directory below batchkv-data/ by default
     #[arg(
         long,
         value_name = "FLAGS",
@@ -121,22 +124,6 @@ trait Starter {
     }
 }
 
-/// The program and the flags of new servers.
-struct StartCommand {
-    program: Option<PathBuf>,
-    more: Vec<String>,
-}
-
-impl StartCommand {
-    /// The flags of a server that listens at `address` and joins `cluster`.
-    fn flags(&self, address: &str, cluster: &ClusterStatus) -> Vec<String> {
-        let seeds: Vec<_> = up(cluster).map(|server| server.address.as_str()).collect();
-        let fixed = ["--cluster", "--listen", address, "--join", &seeds.join(",")];
-        let fixed = fixed.map(str::to_owned).into_iter();
-        fixed.chain(self.more.iter().cloned()).collect()
-    }
-}
-
 /// Watches the cluster and changes its size until this program is ended. The servers that it started continue.
 ///
 /// # Errors
@@ -178,10 +165,10 @@ impl Scaler {
         if args.min > args.max {
             bail!("--min {} is more than --max {}", args.min, args.max);
         }
-        let more = shlex::split(&args.server_args);
+        let user_flags = shlex::split(&args.server_args);
         let words = StartCommand {
             program: args.server_program.clone(),
-            more: more.context("--server-args has a quote that is not closed")?,
+            user_flags: user_flags.context("--server-args has a quote that is not closed")?,
         };
         Ok(Self {
             hosts: hosts.to_vec(),

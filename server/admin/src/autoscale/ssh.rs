@@ -99,7 +99,7 @@ impl Starter for Ssh {
             .unwrap_or(Path::new("batchkv-server"));
         let program = program.to_str().context("--server-program is no text")?;
         let program = shlex::try_quote(program)?;
-        let flags = self.words.flags(&host.address.to_string(), cluster);
+        let flags = self.words.flags(&host.address.to_string(), cluster)?;
         let flags = shlex::try_join(flags.iter().map(String::as_str))?;
         // `type` fails if the program is missing. The server must neither end with the connection nor keep it open.
         let script = format!(
@@ -118,7 +118,10 @@ impl Starter for Ssh {
             time_limit::wait(&mut ssh, SSH_TIME_MAX)
         });
         match ended.context("ssh")?.success() {
-            true => Ok(format!("a server at {} over ssh", host.address)),
+            true => Ok(format!(
+                "a server at {} over ssh: {program} {flags}",
+                host.address
+            )),
             false => bail!("ssh to {} has failed", host.destination),
         }
     }

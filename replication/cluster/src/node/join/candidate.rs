@@ -212,6 +212,7 @@ mod tests {
             peer_address: format!("kv{number}:18080"),
             machine: 0,
             intent,
+            durability: None,
         }
     }
 

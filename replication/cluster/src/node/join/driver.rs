@@ -15,8 +15,8 @@ use crate::placement::ServerState;
 use crate::state_machines::DirectoryMachine;
 use batchkv_consensus::{GroupHandle, ProposeError, Role};
 use batchkv_journal::notice;
-use batchkv_protocol::JoinRequest;
 use batchkv_protocol::join::Intent;
+use batchkv_protocol::{DurabilityLevel, JoinRequest};
 use batchkv_security::AccessControl;
 use batchkv_store::Exportable;
 use std::collections::BTreeMap;
@@ -44,6 +44,7 @@ pub(in crate::node) struct Joiner {
     /// The number of other servers that wait for this one to found the cluster.
     pub(in crate::node) cofounders: usize,
     arrival: ServerDescription,
+    durability: DurabilityLevel,
     /// The cluster that this server creates, if any.
     new_cluster: Option<NewCluster>,
     access: AccessControl,
@@ -72,13 +73,15 @@ impl Joiner {
             peer_address: settings.peer_address.clone(),
             machine: settings.machine,
         };
-        let candidate = Candidate::new(arrival.request(Intent::Join));
+        let durability = settings.durability_level();
+        let candidate = Candidate::new(arrival.request(Intent::Join, durability));
         let mut joiner = Self {
             joined: JoinedCluster::default(),
             peers: BTreeMap::new(),
             seeds: settings.entry.seeds().to_vec(),
             cofounders: 0,
             arrival,
+            durability,
             new_cluster: None,
             access: settings.access.clone(),
             notice: Arc::clone(&settings.notice),
@@ -184,7 +187,8 @@ impl Joiner {
     }
 
     async fn ask_seeds(&self, intent: Intent) -> Round {
-        requests::ask_seeds(&self.seeds, &self.arrival.request(intent), &self.access).await
+        let request = self.arrival.request(intent, self.durability);
+        requests::ask_seeds(&self.seeds, &request, &self.access).await
     }
 
     /// The identity that the server stores: the `previous` one if it has returned, with its present addresses.
@@ -200,7 +204,8 @@ impl Joiner {
     /// The request with which this member reports its addresses to the others.
     pub(in crate::node) fn return_request(&self) -> JoinRequest {
         let (cluster, server) = (self.joined.cluster, self.joined.server);
-        self.arrival.request(Intent::Return { cluster, server })
+        self.arrival
+            .request(Intent::Return { cluster, server }, self.durability)
     }
 
     /// Bootstraps the directory's group and the cluster, if this server is to create one.
@@ -317,13 +322,14 @@ impl NewCluster {
 
 impl ServerDescription {
     /// The description as a request to another server.
-    fn request(&self, intent: Intent) -> JoinRequest {
+    fn request(&self, intent: Intent, durability: DurabilityLevel) -> JoinRequest {
         JoinRequest {
             token: self.token,
             address: self.address.clone(),
             peer_address: self.peer_address.clone(),
             machine: self.machine,
             intent,
+            durability: Some(durability),
         }
     }
 }

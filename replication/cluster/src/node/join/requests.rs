@@ -10,7 +10,9 @@ use batchkv_consensus::transport::race::first_to_succeed;
 use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_UPDATES};
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
-use batchkv_protocol::{Control, Hello, JoinAnswer, JoinRequest, ReceiveBuffer, Role, SendBuffer};
+use batchkv_protocol::{
+    Control, DurabilityLevel, Hello, JoinAnswer, JoinRequest, ReceiveBuffer, Role, SendBuffer,
+};
 use batchkv_security::AccessControl;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -166,8 +168,9 @@ async fn ask_with_redirects(
 async fn ask(address: SocketAddr, request: &JoinRequest, access: &AccessControl) -> Answer {
     let asking = async {
         let stream = connect(address, access).await?;
-        let request = Control::JoinRequest(request.clone());
-        exchange(stream, Hello::new(NEWCOMER, FEATURE_UPDATES), request).await
+        let durability = request.durability.map_or(0, DurabilityLevel::features);
+        let hello = Hello::new(NEWCOMER, FEATURE_UPDATES | durability);
+        exchange(stream, hello, Control::JoinRequest(request.clone())).await
     };
     let answer = timeout(ANSWER_TIMEOUT, asking).await;
     match answer.unwrap_or(Err(RequestError::Timeout))? {
