@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import struct
 import subprocess
 import tarfile
 from collections.abc import Iterator
@@ -16,6 +17,8 @@ from test_cluster import server as member
 from test_cluster import until
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
+# A cluster's versions begin at its clock, in nanoseconds. These are those of a cluster that was founded later than any other.
+FIRST_VERSION = 1 << 62
 
 
 @contextmanager
@@ -137,6 +140,65 @@ def test_a_version_never_returns_whichever_backup_is_restored(tmp_path: Path) ->
             run("batchkv-admin", "--hosts", address, "backup", tmp_path / str(number))
             given.append(put("key", "lost", address))
     assert given == sorted(set(given))
+
+
+def stored(key: str, value: str, version: int, deadline: int = 0) -> bytes:
+    """A record of a snapshot, in the format of common/protocol/src/snapshot.rs. Its version counts from FIRST_VERSION."""
+    kind = struct.pack("<BQ", 4, deadline) if deadline else b"\x01"
+    return kind + struct.pack("<HI", len(key), len(value) + 8) + key.encode() + value.encode() + struct.pack("<Q", FIRST_VERSION + version)
+
+
+def removed(key: str) -> bytes:
+    return struct.pack("<BH", 2, len(key)) + key.encode()
+
+
+def crc32c(data: bytes) -> int:
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
+    return crc ^ 0xFFFFFFFF
+
+
+def backup_under_load(directory: Path) -> Path:
+    """A backup of one partition, during whose copy clients wrote. It ends with the records kept=only, changed=new and back=new."""
+    parts = [stored(key, "old", version) for version, key in enumerate(("deleted", "changed", "back", "expired"), start=101)]
+    parts += [stored("kept", "only", 105), removed("deleted"), removed("uncopied"), removed("back"), stored("changed", "new", 106)]
+    parts += [stored("back", "new", 107), stored("expired", "new", 108, deadline=1)]
+    snapshot = b"bkvi\x01" + b"".join(parts) + struct.pack("<BQQI", 3, 9, FIRST_VERSION + 108, 0)
+    directory.mkdir()
+    (directory / "partition-0.snapshot").write_bytes(snapshot)
+    summary = {"bytes": len(snapshot), "crc32c": crc32c(snapshot), "entry": 9, "version": FIRST_VERSION + 108}
+    (directory / "backup.json").write_text(json.dumps({"format": 1, "cluster": "1", "partitions": [summary]}))
+    return directory
+
+
+def records(address: str) -> dict[str, str]:
+    keys = run("batchkv-client", "keys", "--hosts", address).split()
+    return {key: run("batchkv-client", "get", key, "--hosts", address) for key in keys}
+
+
+def test_a_restore_has_the_last_state_of_each_key_and_a_resumed_one_keeps_newer_records(tmp_path: Path) -> None:
+    backup = backup_under_load(tmp_path / "backup")
+    with member("--bootstrap", "--replicas", "1") as address:
+        said = run("batchkv-admin", "--hosts", address, "restore", backup)
+        assert records(address) == {"kept": "only", "changed": "new", "back": "new"}
+        assert version("changed", address) == FIRST_VERSION + 106
+        newer = dict.fromkeys(("deleted", "uncopied", "changed", "back", "expired", "kept"), "newer")
+        for key, value in newer.items():
+            put(key, value, address)
+        said_again = run("batchkv-admin", "--hosts", address, "restore", backup, "--resume")
+        assert records(address) == newer
+    assert said.startswith("3 records restored") and said_again.startswith("0 records restored")
+
+
+def test_a_resumed_restore_keeps_records_whose_versions_are_below_the_backups(tmp_path: Path) -> None:
+    """The versions of two clusters say nothing about the order of their writes."""
+    with member("--bootstrap", "--replicas", "1") as address:
+        assert put("kept", "mine", address) < FIRST_VERSION
+        run("batchkv-admin", "--hosts", address, "restore", backup_under_load(tmp_path / "backup"), "--resume")
+        assert records(address) == {"kept": "mine", "changed": "new", "back": "new"}
 
 
 def is_spread(status: dict) -> bool:

@@ -4,7 +4,7 @@ use crate::api::readable_bytes::ReadableBytes;
 use crate::wire::operation_kind::OperationKind;
 use batchkv_protocol::group_options::{ANY_VERSION, RESTORED, VERSION_BYTES};
 use batchkv_protocol::limits::{KEY_BYTES_MAX, SCAN_RECORDS_MAX, VALUE_BYTES_MAX};
-use batchkv_protocol::record::{Change, Expiry, Update, When};
+use batchkv_protocol::record::{Update, When};
 use batchkv_protocol::{Key, Operation};
 use std::fmt;
 use std::ops::Range;
@@ -179,21 +179,6 @@ impl Batch {
             entry.value_bytes += VERSION_BYTES as u32;
         }
         Ok(self.with_version())
-    }
-
-    /// Adds a put for tools that restore a backup: the record gets this `version`, unless it already has this or a later one.
-    /// The partition must [no longer assign](batchkv_protocol::OperatorRequest::RaiseVersions) the version itself.
-    ///
-    /// # Errors
-    /// As [`put`](Self::put).
-    #[doc(hidden)]
-    pub fn restore(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        version: u64,
-    ) -> Result<&mut Self, BatchError> {
-        self.put_with_version(key, value, RESTORED | version)
     }
 
     fn with_version(&mut self) -> &mut Self {
@@ -490,12 +475,7 @@ fn versioned_update(operation: Operation<'_>) -> Update<'_> {
         .expect("a version follows the value");
     match u64::from_le_bytes(*version) {
         ANY_VERSION => Update::put(value),
-        version @ ..RESTORED => Update::put(value).when(When::Version(version)),
-        restored => Update::new(Change::Restore {
-            value,
-            version: restored - RESTORED,
-        })
-        .expiry(Expiry::Never),
+        version => Update::put(value).when(When::Version(version)),
     }
 }
 

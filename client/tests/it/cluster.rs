@@ -369,7 +369,13 @@ async fn a_version_with_the_highest_bit_is_a_mismatch_and_restores_nothing() {
         assert!(is_mismatch, "{put:?}");
     }
     let mut batch = Batch::new();
-    batch.restore(b"k", b"v", 1).unwrap();
+    let restore = batchkv_client::Change::Restore {
+        value: b"v",
+        version: 1,
+    };
+    batch
+        .update(b"k", batchkv_client::Update::new(restore))
+        .unwrap();
     let answers = client.execute(batch).await;
     assert_eq!(answers.get(0), Some(Outcome::StoredAs { version: 1 }));
 }

@@ -180,7 +180,8 @@ pub(crate) enum Command {
         /// The backup.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
-        /// Continues an interrupted restore. Without this flag, a cluster that already has records is refused.
+        /// Continues an interrupted restore: it adds the keys that the cluster lacks, and changes no record. Without this flag, a
+        /// cluster that already has records is refused.
         #[arg(long)]
         resume: bool,
     },

@@ -2,9 +2,11 @@
 //!
 //! 1. The records of a cluster's backup keep their versions. Those of a single server's backup get new ones. All keep their deadlines.
 //! 2. No partition assigns a version again that a lost cluster may have assigned, so a conditional put keeps its meaning.
-//! 3. A record that already has a later version stays. A restore may therefore be repeated, and clients may write meanwhile.
+//! 3. A restore puts each key once, with its last value, and only if the key is absent. It deletes nothing. So it may be repeated, and
+//!    clients may write meanwhile. Versions cannot decide which record is newer, because those of two clusters are unrelated.
 //! 4. Clients' sessions are not restored: the outcome of operations that the lost cluster did not answer stays unknown.
 
+mod last_parts;
 mod single_server;
 
 use std::path::{Path, PathBuf};
@@ -14,16 +16,17 @@ use anyhow::{Context, bail};
 use batchkv_client::{Batch, BatchError, Client, Options, Outcome};
 use batchkv_journal::is_cluster_backup;
 use batchkv_protocol::group_options::VERSION_BYTES;
-use batchkv_protocol::record::{Change, Expiry, Update, unused_versions};
+use batchkv_protocol::record::{Change, Expiry, Update, When, unused_versions};
 use batchkv_protocol::snapshot::Part;
 use batchkv_protocol::{ClusterStatus, OperatorAnswer, OperatorRequest, Refusal};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 
 use crate::admin_connection;
 use crate::backup::{Backup, persist, snapshot_path};
 use crate::snapshot_file::SnapshotFile;
 use crate::text_output::{cluster_id, counted};
+use last_parts::LastParts;
 
 /// The most files that are restored at the same time: the writes of one partition are sequential.
 const FILES_MAX: usize = 16;
@@ -47,8 +50,8 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
     drop(link);
     if !resumes && has_records(&answering_first, &status)? {
         bail!(
-            "the cluster has records: restore into a new one; --resume continues an interrupted restore, and keeps records \
-             that are newer than the backup's"
+            "the cluster has records: restore into a new one; --resume continues an interrupted restore, and keeps the records \
+             that the cluster has"
         );
     }
     let partitions = backup.iter().flat_map(|backup| &backup.partitions);
@@ -114,9 +117,12 @@ async fn put_all(files: impl Iterator<Item = PathBuf>, client: &Client) -> anyho
         {
             restored += done??;
         }
+        // This search holds a hash of each key of its file, so only one runs at a time.
+        let searched = path.clone();
+        let last_parts = spawn_blocking(move || LastParts::of(&searched)).await??;
         let client = client.clone();
         putting.spawn(async move {
-            let restored = put_file(&client, &path).await;
+            let restored = put_file(&client, &path, last_parts).await;
             restored.with_context(|| path.display().to_string())
         });
     }
@@ -126,13 +132,13 @@ async fn put_all(files: impl Iterator<Item = PathBuf>, client: &Client) -> anyho
     Ok(restored)
 }
 
-async fn put_file(client: &Client, path: &Path) -> anyhow::Result<u64> {
+async fn put_file(client: &Client, path: &Path, mut last_parts: LastParts) -> anyhow::Result<u64> {
     let mut file = SnapshotFile::open(path)?;
     let (mut restored, mut goes_on) = (0, true);
     while goes_on {
         let (mut batch, mut added) = (Batch::new(), Ok(()));
         goes_on = file.read_on(|part| {
-            if added.is_ok() {
+            if last_parts.is_last(part) && added.is_ok() {
                 added = add(&mut batch, part);
             }
         })?;
@@ -142,27 +148,21 @@ async fn put_file(client: &Client, path: &Path) -> anyhow::Result<u64> {
     Ok(restored)
 }
 
-/// Adds the operation that restores this part of a snapshot.
+/// Adds the operation that restores this part of a snapshot, if the part is a record.
 fn add(batch: &mut Batch, part: Part<'_>) -> Result<(), BatchError> {
-    match part {
-        Part::Stored {
-            key,
-            stored,
-            deadline,
-        } => {
-            if let Some((value, version)) = stored.split_last_chunk::<VERSION_BYTES>() {
-                let version = u64::from_le_bytes(*version);
-                let restore = Update::new(Change::Restore { value, version });
-                match deadline {
-                    0 => batch.restore(key, value, version)?,
-                    _ => batch.update(key, restore.expiry(Expiry::At(deadline)))?,
-                };
-            }
-        }
-        Part::Removed { key } => {
-            batch.delete(key)?;
-        }
-        Part::Begin | Part::Time(_) | Part::End { .. } => {}
+    if let Part::Stored {
+        key,
+        stored,
+        deadline,
+    } = part
+        && let Some((value, version)) = stored.split_last_chunk::<VERSION_BYTES>()
+    {
+        let version = u64::from_le_bytes(*version);
+        let create = Update::new(Change::Restore { value, version }).when(When::Absent);
+        match deadline {
+            0 => batch.update(key, create)?,
+            _ => batch.update(key, create.expiry(Expiry::At(deadline)))?,
+        };
     }
     Ok(())
 }
@@ -177,7 +177,7 @@ async fn put(client: &Client, batch: Batch) -> anyhow::Result<u64> {
         for outcome in answers.iter() {
             match outcome {
                 Outcome::StoredAs { .. } => restored += 1,
-                // The cluster already has this record, or a later version.
+                // The cluster has a record with this key, or the restored one has expired.
                 Outcome::Refused(Refusal::VersionMismatch { .. }) | Outcome::Deleted { .. } => {}
                 Outcome::Refused(reason) => problem = Some(reason.to_string()),
                 _ => problem = Some("no answer came".to_owned()),
