@@ -12,7 +12,6 @@ import pytest
 from logged_servers import LONE_MEMBER, Servers
 from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, Launcher, run
 
-from bench.launcher.study.engine import measurement
 from bench.launcher.study.stores_study import servers as stores
 
 CLIENT = PROGRAMS / "batchkv-client"
@@ -20,10 +19,10 @@ SHORT = ("--records", "100", "--operations", "100", "--tasks", "2", "--batch-siz
 FINDING = "that no benchmark wrote; the first is the key"
 
 
-def warnings(*words: str) -> str:
-    """The error output of a run without a terminal, which must succeed."""
+def refusal(*words: str) -> str:
+    """The error output of a run without a terminal that refuses to start. It is empty if the run succeeds."""
     done = subprocess.run([CLIENT, *SHORT, *words], input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    assert done.returncode == (2 if FINDING in done.stderr else 0), done.stdout + done.stderr
     return done.stderr
 
 
@@ -43,32 +42,85 @@ def at_the_question(servers: Servers, *command: str | Path, has_log: bool = Fals
 
 
 @pytest.mark.parametrize("flags", [(), LONE_MEMBER], ids=["single", "member"])
-def test_a_script_gets_a_warning_but_not_for_the_values_of_earlier_runs(servers: Servers, flags: tuple) -> None:
+def test_a_script_is_refused_but_not_for_the_values_of_earlier_runs(servers: Servers, flags: tuple) -> None:
     server = servers.start(*flags)
     server.ask("MSET", "17", "seventeen", "99", "", "100", "beyond the records")
-    said = warnings("--hosts", server.host, "--value-bytes", "1..40")
-    assert f"warning: 2 of the run's first 100 keys hold values {FINDING} '17'" in said
+    said = refusal("--hosts", server.host)
+    assert f"at least 2 of the run's keys hold values {FINDING} '17'" in said
     assert "--key-prefix" in said and "--overwrite" in said
-    assert warnings("--hosts", server.host) == ""
+    assert server.ask("DBSIZE") == b":3\r\n" and b"seventeen" in server.ask("GET", "17")
+    assert refusal("--hosts", server.host, "--overwrite") == ""
+    for _ in range(2):
+        assert refusal("--hosts", server.host, "--value-bytes", "1..40") == ""
+    assert b"beyond" in server.ask("GET", "100")
 
 
 @pytest.mark.parametrize(
-    ("key", "words", "is_found"),
+    ("key", "value", "words", "is_found"),
     [
-        ("17", "--overwrite", False),
-        ("17", "--key-prefix b:", False),
-        ("b:17", "--key-prefix b: --no-verify", True),
-        ("17", "--no-load --mix delete=1", True),
-        ("17", "--no-load --workload C --no-verify", False),
-        ("17", "--cache --no-verify", True),
-        ("65535", "--workload D", True),
-        ("c17", "--mix incr=1", True),
+        ("17", "mine", "--key-prefix b:", False),
+        ("b:17", "mine", "--key-prefix b: --no-verify", True),
+        ("17", "mine", "--no-load --mix delete=1", True),
+        ("17", "mine", "--no-load --workload C --no-verify", False),
+        ("17", "mine", "--cache --no-verify", True),
+        ("70000", "mine", "--records 70001", True),
+        ("70000", "mine", "--records 70000", False),
+        ("65535", "mine", "--workload D", True),
+        ("150000", "mine", "--mix insert=1 --operations 150000 --warmup-secs 0", True),
+        ("900000", "mine", "--mix insert=1 --operations 150000 --warmup-secs 0", False),
+        ("c17", "mine", "--mix incr=1", True),
+        ("c1", "0", "--mix incr=1", True),
+        ("c1", "1799475798885", "--mix incr=1", True),
+        ("c70000", "42", "--mix incr=1 --records 70001", True),
     ],
 )
-def test_it_looks_at_the_keys_that_the_run_may_write(servers: Servers, key: str, words: str, is_found: bool) -> None:
+def test_it_looks_at_the_keys_that_the_run_may_write(servers: Servers, key: str, value: str, words: str, is_found: bool) -> None:
+    server = servers.start()
+    server.ask("SET", key, value)
+    assert (f"{FINDING} '{key}'" in refusal("--hosts", server.host, *words.split())) == is_found
+    assert value.encode() in server.ask("GET", key)
+    assert not is_found or server.ask("DBSIZE") == b":1\r\n"
+
+
+@pytest.mark.parametrize("words", ["--mix incr=1", "--workload D", "--mix insert=1 --operations 100000"])
+def test_a_second_run_accepts_the_counters_and_inserts_of_the_first(servers: Servers, words: str) -> None:
+    server = servers.start()
+    for _ in range(2):
+        assert refusal("--hosts", server.host, "--warmup-secs", "0", *words.split()) == ""
+
+
+def test_a_short_value_does_not_pass_by_the_chance_of_its_checksum(servers: Servers) -> None:
+    server = servers.start()
+    # Whatever this run writes is a value with a valid checksum, which a user may have stored as well.
+    assert refusal("--hosts", server.host, "--records", "1", "--value-bytes", "1") == ""
+    assert f"{FINDING} '0'" in refusal("--hosts", server.host)
+
+
+def test_the_records_of_a_restarted_store_in_files_are_found(servers: Servers, tmp_path: Path) -> None:
+    flags = ("--engine", "lsm", "--data-dir", tmp_path / "data")
+    server = servers.start(*flags)
+    server.ask("SET", "17", "seventeen")
+    server.kill()
+    assert f"{FINDING} '17'" in refusal("--hosts", servers.start(*flags).host)
+
+
+@pytest.mark.parametrize("flags", [(), LONE_MEMBER], ids=["single", "member"])
+@pytest.mark.parametrize("is_redis", [False, True])
+def test_an_empty_store_is_not_read_first(servers: Servers, flags: tuple, is_redis: bool) -> None:
+    """No client could read so many keys."""
+    server = servers.start(*flags)
+    address = ("--target", f"redis://{server.addresses['redis']}") if is_redis else ("--hosts", server.host)
+    assert FINDING not in refusal(*address, "--cache", "--records", str(10**12), "--warmup-secs", "0")
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("key", ["16", "17"])
+def test_no_client_writes_if_one_of_them_finds_a_value(real: Launcher, servers: Servers, key: str) -> None:
     server = servers.start()
     server.ask("SET", key, "mine")
-    assert (f"{FINDING} '{key}'" in warnings("--hosts", server.host, *words.split())) == is_found
+    done = real.run("--servers", "0", "--clients", "2", "--hosts", server.host, "--no-plots", *SHORT)
+    assert done.returncode == 2 and f"{FINDING} '{key}'" in done.stderr, done.stdout + done.stderr
+    assert server.ask("DBSIZE") == b":1\r\n"
 
 
 @pytest.mark.parametrize(("answer", "code"), [(b"y\n", 0), (b"\n", 1), (b"no\n", 1), (b"\x04", 1), (None, 1)])
@@ -105,19 +157,34 @@ def test_a_call_without_arguments_stops_and_shows_the_help() -> None:
 
 
 @pytest.mark.full
-def test_the_launcher_shows_the_warning_and_the_lines_after_it(real: Launcher, servers: Servers, tmp_path: Path) -> None:
+def test_the_launcher_keeps_the_records_in_a_data_directory(real: Launcher, servers: Servers, tmp_path: Path) -> None:
     server = servers.start("--data-dir", tmp_path / "data/node0")
     server.ask("SET", "17", "seventeen")
     server.kill()
-    done = real.run("--local", "--no-plots", "--data-dir", str(tmp_path / "data"), *SHORT)
-    assert done.returncode == 0 and "measuring for" in done.stdout.partition(FINDING)[2], done.stdout + done.stderr
+    words = ("--local", "--no-plots", "--data-dir", str(tmp_path / "data"), *SHORT)
+    done = real.run(*words)
+    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, done.stdout + done.stderr
+    assert real.run(*words, "--overwrite").returncode == 0
 
 
-def test_a_study_of_a_running_store_shows_the_warning(servers: Servers, tmp_path: Path, capfd: pytest.CaptureFixture) -> None:
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "study",
+    [
+        "stores redis://{resp} --",
+        "compare redis://{resp} redis://{resp}/0 --",
+        "knee --p99 1s -- --hosts {host}",
+        "sweep tasks=1,2 -- --servers 0 --hosts {host}",
+    ],
+)
+def test_a_study_in_a_script_is_refused(servers: Servers, tmp_path: Path, study: str) -> None:
     server = servers.start()
     server.ask("SET", "17", "seventeen")
-    measurement.run_client(PROGRAMS, ["--hosts", server.host, *SHORT], tmp_path / "run")
-    assert f"{FINDING} '17'" in capfd.readouterr().err
+    name, *words = study.format(resp=server.addresses["redis"], host=server.host).split()
+    command = [CHECKOUT / "run-study.sh", name, "--bin-dir", PROGRAMS, "--studies", tmp_path, *words, "--records", "100"]
+    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, done.stdout + done.stderr
+    assert server.ask("DBSIZE") == b":1\r\n" and b"seventeen" in server.ask("GET", "17")
 
 
 @pytest.mark.full
@@ -126,13 +193,14 @@ def test_records_of_redis_that_a_get_cannot_show_are_found() -> None:
     with stores.running("redis", PROGRAMS) as store:
         flag, url = store.words[:2]
         subprocess.run(["redis-cli", "-u", url, "HSET", "17", "name", "alice"], check=True)
-        assert f"{FINDING} '17'" in warnings(flag, url)
-        for options in ((), ("--target-options", "mget")):
-            subprocess.run(["redis-cli", "-u", url, "SETRANGE", "18", "5000000", "x"], check=True)
-            assert f"1 of the run's first 100 keys cannot be read or holds a value {FINDING} '18'" in warnings(flag, url, *options)
+        subprocess.run(["redis-cli", "-u", url, "SETRANGE", "18", "5000000", "x"], check=True)
+        for options in ((), ("--target-options", "mget"), ("--target-options", "multi")):
+            assert f"2 of the run's keys cannot be read or hold values {FINDING} '17'" in refusal(flag, url, *options)
+        for options in (("--overwrite",), ("--target-options", "multi")):
+            assert refusal(flag, url, *options) == ""
         # The keys below 100 can only be written.
         subprocess.run(["redis-cli", "-u", url, "ACL", "SETUSER", "default", "resetkeys", "~???*", "(+set ~*)"], check=True)
-        assert "100 of the run's first 100 keys cannot be read" in warnings(flag, url, "--mix", "update=1", "--no-verify")
+        assert "100 of the run's keys cannot be read" in refusal(flag, url, "--mix", "update=1", "--no-verify")
 
 
 @pytest.mark.full

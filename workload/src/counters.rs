@@ -5,8 +5,20 @@
 pub(crate) const COUNTERS_MAX: u64 = 10_000_000;
 /// The record of counter 0. Inserts never reach it.
 pub const FIRST_RECORD: u64 = 1 << 47;
+/// The value at which each counter begins, as text. A counter has no checksum, so only its size tells it from a user's number.
+pub const START_TEXT: &[u8] = b"7000000000000";
+const START: u64 = 7_000_000_000_000;
+/// No run increments one counter so often.
+const INCREMENTS_MAX: u64 = 1 << 38;
 /// The first byte of a counter's key, after the workload's prefix.
 pub(crate) const KEY_LETTER: u8 = b'c';
+
+/// The increments that a counter with this value has had; `None` if the value is not that of a benchmark's counter.
+#[inline]
+pub fn increments(value: i64) -> Option<u64> {
+    let increments = u64::try_from(value).ok()?.checked_sub(START)?;
+    (increments < INCREMENTS_MAX).then_some(increments)
+}
 
 /// The record of the counter that belongs to `record`, among this many `counters`.
 #[inline]

@@ -20,6 +20,9 @@ pub struct Inserts {
     sent: u64,
     acknowledged: u64,
     early: VecDeque<bool>,
+    /// No record from here on is inserted.
+    end: u64,
+    has_reached_end: bool,
 }
 
 impl Inserts {
@@ -33,15 +36,31 @@ impl Inserts {
             sent: 0,
             acknowledged: 0,
             early: VecDeque::new(),
+            end: u64::MAX,
+            has_reached_end: false,
         }
     }
 
-    /// The next record to insert.
+    /// Keeps all inserts below the record `end`, which must lie beyond the worker's first insert.
+    pub fn limit(&mut self, end: u64) {
+        self.end = end;
+    }
+
+    /// Whether an insert has met the [limit](Self::limit). The run then no longer has its workload.
+    pub fn has_reached_limit(&self) -> bool {
+        self.has_reached_end
+    }
+
+    /// The next record to insert. At the limit it is the worker's first insert again.
     #[inline]
     pub fn next_record(&mut self) -> u64 {
-        let number = self.sent;
+        let record = self.record(self.sent);
+        if record >= self.end {
+            self.has_reached_end = true;
+            return self.first;
+        }
         self.sent += 1;
-        self.record(number)
+        record
     }
 
     /// Registers that the insert of `record` was acknowledged, in any order. Records of other workers are ignored. If an insert

@@ -1,6 +1,8 @@
 //! A worker's position among all workers of a run. It determines the records that the worker loads and inserts, and its writer
 //! id.
 
+use std::ops::Range;
+
 use thiserror::Error;
 
 /// Worker `worker` of the `workers` of client `client` of `clients`. All count from 0.
@@ -68,5 +70,11 @@ impl WorkerPosition {
     pub fn writer(&self) -> u16 {
         // Below clients * workers, which `new` bounds.
         (self.worker * self.clients + self.client) as u16
+    }
+
+    /// This worker's share of `records`. The clients take the records in turns, and so do the workers of each client.
+    pub fn interleaved_share(&self, records: Range<u64>) -> impl Iterator<Item = u64> + use<> {
+        let stride = (self.clients * self.workers) as usize;
+        records.skip(self.writer().into()).step_by(stride)
     }
 }

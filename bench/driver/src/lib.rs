@@ -41,7 +41,7 @@ use anyhow::Context;
 use batchkv_cli::credentials::CredentialArgs;
 use batchkv_cli::{failure, parse_with_config};
 use batchkv_report::analysis::merge;
-use batchkv_report::formats::directory::prepare;
+use batchkv_report::formats::directory::{has_results, prepare};
 use batchkv_report::formats::results::Results;
 use batchkv_report::terminal::report;
 use batchkv_report::verdict::{self, Finding, Verdict};
@@ -92,10 +92,10 @@ pub fn main() -> ExitCode {
         Some(Command::VerifyWorkload { run, servers }) => verify_workload(&run, servers),
         Some(Command::Key(command)) => one(&command),
     };
-    done.unwrap_or_else(|error| fail(&error, &args.run))
+    done.unwrap_or_else(|error| fail(&error))
 }
 
-fn fail(error: &anyhow::Error, typed: &RunArgs) -> ExitCode {
+fn fail(error: &anyhow::Error) -> ExitCode {
     let message = format!("{error:#}");
     if error.is::<ConfigError>() {
         return refuse(message);
@@ -113,7 +113,7 @@ fn fail(error: &anyhow::Error, typed: &RunArgs) -> ExitCode {
         return ExitCode::from(FAILED);
     };
     refused.report();
-    if !typed.refuse_overwrite {
+    if has_no_arguments() {
         show_short_help();
     }
     ExitCode::from(WRONG_USAGE)
@@ -123,6 +123,11 @@ fn refuse(reason: String) -> ExitCode {
     failure::report_usage(&reason);
     complain(reason);
     ExitCode::from(WRONG_USAGE)
+}
+
+/// A user who types only the program's name may just want to see its usage.
+fn has_no_arguments() -> bool {
+    std::env::args_os().len() <= 1
 }
 
 fn show_short_help() {
@@ -174,13 +179,13 @@ fn measure(
         return Ok(ExitCode::SUCCESS);
     }
     config.access = credentials.access().map_err(anyhow::Error::msg)?;
-    // A user who types only the program's name may just want to see its usage.
-    if std::env::args_os().len() <= 1 {
+    if has_no_arguments() {
         config.overwrite = Overwrite::Never;
     }
-    let (output, alone) = (config.output.clone(), config.position.clients == 1);
+    let (mut output, alone) = (config.output.clone(), config.position.clients == 1);
     if let Some(dir) = &output {
-        prepare(dir).map_err(|error| ConfigError::output(dir, &error))?;
+        prepare(dir, config.records_histories())
+            .map_err(|error| ConfigError::output(dir, &error))?;
     }
     // If the limit is still too low, the operation that fails names it.
     batchkv_cli::open_file_limit::raise_limit();
@@ -191,7 +196,14 @@ fn measure(
     let Measured {
         results,
         interrupted,
+        has_window,
     } = runtime()?.block_on(run::run(config))?;
+    if let Some(dir) = output.take_if(|dir| !has_window && has_results(dir)) {
+        say(format_args!(
+            "this run has measured nothing, so {} keeps the earlier results",
+            dir.display()
+        ));
+    }
     // The measurements are written before the rules run: a rule that panics must not lose them, nor a full disk.
     let measured = output.as_ref().map_or(Ok(()), |dir| results.write(dir));
     let results = merge::judge_client(alone, results);

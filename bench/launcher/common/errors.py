@@ -22,6 +22,12 @@ class UsageError(LaunchError):
     kind = "usage"
 
 
+class OverwriteRefused(UsageError):
+    """A run would overwrite values that no benchmark wrote, and the user has not agreed."""
+
+    kind = "overwrite-refused"
+
+
 class ScriptFailed(LaunchError):
     """A script on a node ended with an exit code other than 0."""
 

@@ -30,9 +30,7 @@ class RunningStore(Deployment):
     def added_client_flags(self, given: list[str]) -> list[str]:
         paths = {flag: flag_value(given, flag) for flag in ("--tls-ca", "--tls-cert", "--tls-key", "--token-file")}
         # A client runs in another directory, so it needs absolute paths.
-        files = [f"{flag}={located(Path(path)).absolute()}" for flag, path in paths.items() if path]
-        # The launcher's clients cannot ask the user before they overwrite a value.
-        return ["--refuse-overwrite", *files]
+        return [f"{flag}={located(Path(path)).absolute()}" for flag, path in paths.items() if path]
 
     def address_flags(self, hosts: Sequence[str]) -> list[str]:
         """The user's flags have the address."""

@@ -113,7 +113,8 @@ def measure(config: Config, pods: StatefulSet, args: tuple[str, ...], record: Re
             archive = pods.fetch("exec", pod, "--container", "files", "--", "tar", "-cf", "-", "-C", RESULTS, ".")
             results.unpack(archive, record.run_dir)
     if not (record.run_dir / "summary.json").exists():
-        raise LaunchError(f"the client ended with exit code {code} and left no results: see {log_of(record)}")
+        error = UsageError if code == UsageError.exit_code else LaunchError
+        raise error(f"the client ended with exit code {code} and left no results: see {log_of(record)}")
     launch.present(config, record)
     return code
 

@@ -56,6 +56,12 @@ impl Options {
         all.join(",")
     }
 
+    pub(crate) fn has_joining_option(&self) -> bool {
+        self.effective()
+            .iter()
+            .any(|word| JOINING.contains(&word.as_str()))
+    }
+
     /// The options of the protocol that take effect. One operation at a time leaves nothing to join.
     pub(crate) fn effective(&self) -> Vec<String> {
         let is_void = |word: &&String| self.is_serial && JOINING.contains(&word.as_str());

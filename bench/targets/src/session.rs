@@ -93,6 +93,18 @@ pub(crate) async fn check<P: StoreProtocol>(
     Ok(warnings)
 }
 
+/// See [`Target::is_empty`](crate::Target::is_empty). It has connections of its own, because a store may hang up at the question.
+pub(crate) async fn is_empty<P: StoreProtocol>(target: Arc<TargetState>) -> Result<bool, Fault> {
+    for mut server in target.access.open_or_search::<P>().await? {
+        let host = server.stream.host.clone();
+        let question = server.protocol.is_empty(&mut server.stream);
+        if !target.access.in_time::<P, _>(&host, question).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// See [`Target::connect`](crate::Target::connect).
 pub(crate) async fn serve<P: StoreProtocol>(
     target: Arc<TargetState>,

@@ -250,6 +250,14 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
         store: &mut StoreStream,
     ) -> impl Future<Output = Result<StoreStatus, Fault>> + Send;
 
+    /// Whether the server confirms that it has no record.
+    fn is_empty(
+        &mut self,
+        _store: &mut StoreStream,
+    ) -> impl Future<Output = Result<bool, Fault>> + Send {
+        async { Ok(false) }
+    }
+
     /// What a user should know before a run, as sentences with their cure. Fails if the run is not possible.
     fn warnings(
         &mut self,

@@ -113,6 +113,17 @@ impl Target {
         self.state.access.options.has_text_values
     }
 
+    /// Whether the options ask for several gets in one command.
+    #[must_use]
+    pub fn may_join_gets(&self) -> bool {
+        self.state.access.options.has_joining_option()
+    }
+
+    /// Whether each server of the store confirms that it has no record. A store that cannot tell counts as not empty.
+    pub async fn is_empty(&self) -> bool {
+        (self.address.kind.is_empty)(Arc::clone(&self.state)).await == Ok(true)
+    }
+
     /// Tries the rules of docs/your-store.md that the occasion asks for. `id` makes the cases' keys unique.
     /// `warn` gets the likely cause of a silence, before the wait goes on.
     pub async fn try_contract(&self, occasion: Occasion, id: u16, warn: fn(&str)) -> Diagnosis {

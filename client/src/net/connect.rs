@@ -12,7 +12,7 @@ use crate::wire::handshake::{self, HandshakeOffer};
 use crate::wire::pipelined_request::PipelinedRequest;
 use batchkv_protocol::control::{
     FEATURE_CLUSTER, FEATURE_MAP, FEATURE_REFERENCES, FEATURE_SCANS, FEATURE_SERVER_TIME,
-    FEATURE_STATUS, FEATURE_THREAD_TIMES, FEATURE_UPDATES,
+    FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES, FEATURE_UPDATES,
 };
 use batchkv_protocol::{Control, Login, PartitionMap, ReceiveBuffer, SendBuffer, ServerHello};
 use batchkv_security::Credentials;
@@ -52,7 +52,7 @@ pub struct ConnectOptions {
     pub server_time: bool,
     /// Lets the client ask for the server's status, if the server supports that; see [`Connection::status`].
     pub status: bool,
-    /// Lets statuses have the CPU times of the server's threads, which doubles the server's work for each status.
+    /// Lets statuses have the state of the store and the CPU times of the server's threads. That doubles the server's work for each.
     pub thread_times: bool,
     /// Lets the server push maps, if it has that feature; see [`Greeting::into_learning`].
     pub maps: bool,
@@ -68,7 +68,8 @@ impl ConnectOptions {
         let dedup_answers = u64::from(self.dedup_answers) * FEATURE_REFERENCES;
         let server_time = u64::from(self.server_time) * FEATURE_SERVER_TIME;
         let status = u64::from(self.status) * FEATURE_STATUS;
-        let thread_times = u64::from(self.thread_times) * FEATURE_THREAD_TIMES;
+        let thread_times =
+            u64::from(self.thread_times) * (FEATURE_THREAD_TIMES | FEATURE_STORE_STATE);
         let maps = u64::from(self.maps) * FEATURE_MAP;
         let cluster = u64::from(self.cluster) * FEATURE_CLUSTER;
         HandshakeOffer {

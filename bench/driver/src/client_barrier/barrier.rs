@@ -9,7 +9,7 @@
 //! clock\n                            --->
 //!                                    <---    clock SECONDS\n          these two several times
 //!                                    <---    go SECONDS\n
-//! value NUMBER\n                     --->    all N have told one      only with another store
+//! value NUMBER\n                     --->    all N have told one
 //!                                    <---    greatest NUMBER\n
 //!                                    <---    failed REASON\n          instead, to all clients that are left
 //! ended by hand\n                    <-->    ended by hand\n          instead of any line
@@ -72,7 +72,7 @@ pub(crate) const READ_BACK_TIME: Duration = Duration::from_secs(600);
 impl BarrierPoint {
     /// The slowest client's load takes longer.
     pub(crate) const LOADED: Self = Self("loaded", Duration::from_secs(3600));
-    /// Before the warm-up: the store's contract is tried, all clients are connected, or a load is tried.
+    /// Before the warm-up: the store's contract is tried, the survey is done, or a load is tried.
     pub(crate) const PREPARED: Self = Self("prepared", Self::LOADED.1);
     pub(crate) const WARMED_UP: Self = Self("warmed up", MEETING_TIME);
     pub(crate) const STOPPED: Self = Self("stopped", MEETING_TIME);

@@ -235,9 +235,6 @@ pub(crate) struct RunArgs {
     /// From the launcher: the memory of each shard's machine
     #[arg(long, hide = true, value_delimiter = ',')]
     pub(super) store_memory_bytes: Vec<u64>,
-    /// From the launcher, whose clients cannot ask the user: ends at values that no benchmark wrote
-    #[arg(long, hide = true)]
-    pub(crate) refuse_overwrite: bool,
     /// A property file of YCSB, which defines the workload with YCSB's defaults; later files win, and flags win over properties
     #[arg(short = 'P', long, value_name = "FILE", help_heading = help::WORKLOAD)]
     pub(super) properties: Vec<PathBuf>,
@@ -269,7 +266,8 @@ pub(crate) struct RunArgs {
     /// Begins every key with this text, like bench:, so that the run leaves a store's other keys alone
     #[arg(long, value_name = "TEXT", help_heading = help::WORKLOAD)]
     pub(super) key_prefix: Option<batchkv_workload::KeyPrefix>,
-    /// Does not look first whether the run's keys hold values that no benchmark wrote, and so neither asks nor warns
+    /// Gives up whatever the run's keys hold. Without it, a run that finds values that no benchmark wrote asks at a terminal,
+    /// and else refuses to start
     #[arg(long, help_heading = help::WORKLOAD)]
     pub(super) overwrite: bool,
     /// Permutes the ranks, so that hot records are spread over all record numbers

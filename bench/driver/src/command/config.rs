@@ -37,7 +37,7 @@ const MEMBER_RECORDS: usize = 4;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Overwrite {
     Never,
-    /// After a question at a terminal, and after a warning elsewhere.
+    /// Only if the user agrees at a terminal.
     Ask,
     /// It does not look for them.
     Always,
@@ -378,6 +378,11 @@ impl Config {
         )
     }
 
+    /// Whether the run may write histories or an audit beside its usual files.
+    pub(crate) fn records_histories(&self) -> bool {
+        self.watch_list.is_some() || self.audit || !self.member_records.is_empty()
+    }
+
     fn watched_share(&self) -> String {
         let list = self.watch_list.as_ref();
         list.map_or("off".into(), |list| format!("{:.6}", list.share()))
@@ -462,8 +467,6 @@ fn overwrite(args: &RunArgs) -> Overwrite {
     // A store that the launcher has just started has none of the user's records.
     if args.overwrite || args.store_name.is_some() {
         Overwrite::Always
-    } else if args.refuse_overwrite {
-        Overwrite::Never
     } else {
         Overwrite::Ask
     }

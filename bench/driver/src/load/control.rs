@@ -40,9 +40,11 @@ const PROGRESS_TIME: Duration = Duration::from_millis(500);
 pub(crate) enum Command {
     /// Before the load: the client has this many tasks from now on.
     SetTasks(u32),
-    /// Look for records that no benchmark wrote.
-    Survey,
-    /// Put the worker's share of the records, set its share of the counters to 0, and look for leftovers.
+    /// Look for values that no benchmark wrote in the worker's share of the records from `first` to below `end`.
+    Survey { first: u64, end: u64 },
+    /// Insert no record from this one on, because the survey has not read those.
+    LimitInserts(u64),
+    /// Put the worker's share of the records, reset its share of the counters, and look for leftovers.
     Load,
     /// Send one batch of this size from each task to each server.
     Calibrate(usize),
@@ -186,7 +188,8 @@ async fn follow_commands(
             command = commands.recv() => match command {
                 None => return,
                 Some(Command::SetTasks(count)) => tasks.set_tasks(count),
-                Some(Command::Survey) => tasks.survey(),
+                Some(Command::Survey { first, end }) => tasks.survey(first..end),
+                Some(Command::LimitInserts(end)) => worker.inserts.borrow_mut().limit(end),
                 Some(Command::Load) => tasks.load(),
                 Some(Command::Calibrate(batch_size)) => tasks.calibrate(batch_size),
                 Some(Command::ReduceBatches(batch_size)) => tasks.reduce_batches(batch_size),
@@ -208,10 +211,10 @@ async fn follow_commands(
                 if found.count > 0 {
                     worker.send(Message::UserRecords(found));
                 }
-                worker.send(Message::Progress(tasks.progress()));
+                report_progress(worker, &tasks);
                 worker.send(Message::Done);
             },
-            _ = progress.tick() => worker.send(Message::Progress(tasks.progress())),
+            _ = progress.tick() => report_progress(worker, &tasks),
             () = second_over => worker.close_seconds(clock::now()),
         }
     }
@@ -219,6 +222,15 @@ async fn follow_commands(
     links.give_up();
     let totals = totals(worker, accounts);
     worker.send(Message::Finished(Box::new(totals)));
+}
+
+fn report_progress(worker: &Worker, tasks: &TaskSet) {
+    worker.send(Message::Progress(tasks.progress()));
+    if worker.inserts.borrow().has_reached_limit() {
+        let text = "The inserts have reached keys that the client has not checked for other values, and stop there. Use an empty \
+                    store, or --overwrite with an unused --key-prefix.";
+        worker.send(Message::Failed(text.to_owned()));
+    }
 }
 
 /// The flag that asks for something that the servers do not have.

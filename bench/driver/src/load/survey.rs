@@ -1,15 +1,13 @@
 //! Looks before the first write whether the run's keys hold values that no benchmark wrote.
-//!
-//! Each client reads all surveyed records. So the client that loads a record has seen it before, and the clients need no barrier.
 
 use batchkv_protocol::record::parse_number;
-use batchkv_workload::counters::FIRST_RECORD;
+use batchkv_workload::counters::{self, FIRST_RECORD};
 use batchkv_workload::{Kind, Spec, ValueFormat};
 
 use crate::command::config::Config;
 
-/// The survey reads at most so many records, and as many counters.
-const RECORDS_MAX: u64 = 1 << 16;
+/// The checksum of a shorter value has at most two bytes, so a user's value may pass it by chance.
+const PROVEN_BYTES_MIN: usize = 5;
 /// The records that a request should cover. With more, a store would have to buffer much of an earlier run's long values.
 const BATCH_BYTES: f64 = 128_000.0;
 /// Only the run's own batches may be longer.
@@ -46,7 +44,7 @@ impl UserRecords {
 }
 
 /// Whether the run writes the records below `--records`, and not only new ones.
-fn overwrites_records(config: &Config) -> bool {
+pub(crate) fn overwrites_records(config: &Config) -> bool {
     let has = |kind| config.spec.mix().share(kind) > 0.0;
     let writes = [
         Kind::Update,
@@ -58,33 +56,19 @@ fn overwrites_records(config: &Config) -> bool {
     config.load || config.watch_list.is_some() || writes.into_iter().any(has)
 }
 
-/// The first records that the run may overwrite or delete.
-pub(crate) fn records(config: &Config) -> impl Iterator<Item = u64> + use<> {
-    let spec = &config.spec;
-    let first = if overwrites_records(config) {
-        0
-    } else {
-        spec.records()
-    };
-    let end = if spec.mix().share(Kind::Insert) > 0.0 {
-        u64::MAX
-    } else {
-        spec.records()
-    };
-    let counters = FIRST_RECORD..FIRST_RECORD + spec.counters().min(RECORDS_MAX);
-    (first..end.min(first + RECORDS_MAX)).chain(counters)
-}
-
 /// Gets in a request. With the batches of a run for latencies, the survey of a distant store would take minutes.
 pub(super) fn batch_size(config: &Config) -> usize {
     let fitting = (BATCH_BYTES / config.spec.record_bytes()) as usize;
     config.batch_size.max(fitting.min(BATCH_SIZE_MAX))
 }
 
-/// Whether some run of the benchmark can have left this value in this record.
+/// Whether a run of the benchmark has left this value in this record. A very short value counts only if this run writes such ones.
 pub(super) fn is_of_benchmark(spec: &Spec, record: u64, value: &[u8]) -> bool {
     if record >= FIRST_RECORD {
-        return parse_number(value).is_some_and(|count| count >= 0);
+        return parse_number(value).and_then(counters::increments).is_some();
+    }
+    if value.len() < PROVEN_BYTES_MIN.min(spec.value_sizes().bytes_min()) {
+        return false;
     }
     let key_hash = spec.keys().key(record).hash();
     let formats = [ValueFormat::Binary, ValueFormat::Text];

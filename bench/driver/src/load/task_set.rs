@@ -24,7 +24,6 @@ use crate::load::report::{Message, WorkerProgress};
 use crate::load::schedule::Schedule;
 use crate::load::source::{CLOSING_TASKS, Source};
 use crate::load::step::{Step, StepKind};
-use crate::load::survey;
 use crate::load::task::Task;
 use crate::load::worker::Worker;
 use crate::load::worker_stats::Stage;
@@ -181,11 +180,9 @@ impl TaskSet {
         }
     }
 
-    pub(super) fn survey(&mut self) {
-        let records = survey::records(&self.config);
-        let share = records
-            .skip(self.worker.index())
-            .step_by(self.config.threads);
+    pub(super) fn survey(&mut self, records: Range<u64>) {
+        let position = self.config.share(self.worker.index());
+        let share = position.interleaved_share(records);
         self.spawn_loaders(&Source::gets(StepKind::SurveyGet, share.collect()));
     }
 

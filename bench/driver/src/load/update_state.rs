@@ -23,6 +23,8 @@ const VERSION_SLOTS: usize = 1 << 14;
 pub(super) struct UpdateState {
     /// Whether the run has `--cache`.
     pub(super) is_cache: bool,
+    /// Whether the survey sends its gets as updates, which no store joins into an `MGET`. That command shows a hash as missing.
+    pub(super) surveys_by_updates: bool,
     /// Present with `--ttl`.
     pub(super) lifetime: Option<Lifetime>,
     pub(super) increment: [u8; HEAD_BYTES],
@@ -55,6 +57,7 @@ impl UpdateState {
         let checks_versions = spec.mix().share(Kind::CompareAndSet) > 0.0 && !may_lose;
         Self {
             is_cache: config.cache,
+            surveys_by_updates: config.targets.iter().any(Target::may_join_gets),
             lifetime: spec.ttl().map(|ttl| Lifetime {
                 put_head: encoded(put),
                 shortest: ttl.saturating_sub(tolerance),

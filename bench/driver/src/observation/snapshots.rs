@@ -306,6 +306,15 @@ impl Snapshots {
         Some((allowed, (used_secs(after) - used_secs(before)) / secs))
     }
 
+    /// Whether every server has told at the first look that it has no record.
+    pub(crate) fn were_servers_empty(&self) -> bool {
+        let is_empty =
+            |said: &Option<ServerStatus>| said.as_ref().is_some_and(|it| it.records == Some(0));
+        self.looks
+            .first()
+            .is_some_and(|look| look.servers.iter().all(is_empty))
+    }
+
     /// The first report of each server; `None` unless all servers answered.
     pub(crate) fn first_told(&self) -> Option<Vec<&FullStatus>> {
         let servers = self.looks.first()?.servers.iter();

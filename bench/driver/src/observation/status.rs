@@ -9,6 +9,7 @@ use batchkv_client::internal::connection::Connection;
 use batchkv_client::internal::pipelined_request::NoRequest;
 use batchkv_protocol::DetailedStatus;
 use batchkv_protocol::control::{FEATURE_STATUS, FEATURE_THREAD_TIMES, THREAD_TIMES_SETTING};
+use batchkv_protocol::store_state::{STORE_STATE_SETTING, StoreState};
 use batchkv_report::measurement::clock_offset::{Offset, READINGS};
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_targets::Target;
@@ -45,6 +46,8 @@ pub(super) struct ServerStatus {
     pub(super) told: DetailedStatus,
     /// `None` if the server does not name its threads.
     threads: Option<ThreadTimes>,
+    /// `None` if the server does not tell how many records it has.
+    pub(super) records: Option<u64>,
 }
 
 /// Whether an address belongs to this machine, independently of the process that listens on it.
@@ -137,27 +140,25 @@ pub(super) async fn status(lines: &StatusLines) -> Option<ServerStatus> {
         Some(last)
     };
     let mut last = timeout(ANSWER_TIME, readings).await.ok().flatten()?;
-    last.threads = match &lines.threads {
-        Some(line) => ask_thread_times(line).await,
-        None => take_thread_times(&mut last.told),
+    let details = match &lines.threads {
+        Some(line) => ask_details(line).await.unwrap_or_default(),
+        None => last.told.clone(),
     };
+    let mut settings = details.settings.iter();
+    let thread_times = settings.find(|(name, _)| name == THREAD_TIMES_SETTING);
+    last.threads = thread_times.map(|(_, text)| ThreadTimes::from_text(text));
+    last.records = StoreState::of(&details).map(|state| state.records);
+    let is_figure = |name: &str| [THREAD_TIMES_SETTING, STORE_STATE_SETTING].contains(&name);
+    last.told.settings.retain(|(name, _)| !is_figure(name));
     Some(last)
 }
 
 /// `None` if the connection is lost: a proxy may close it while it is idle. The run then names no thread of this server.
-async fn ask_thread_times(line: &StatusLine) -> Option<ThreadTimes> {
-    match timeout(ANSWER_TIME, line.detailed_status()).await {
-        Ok(Ok(Some(mut status))) => take_thread_times(&mut status),
-        _ => None,
-    }
-}
-
-fn take_thread_times(status: &mut DetailedStatus) -> Option<ThreadTimes> {
-    let settings = &mut status.settings;
-    let at = settings
-        .iter()
-        .position(|(name, _)| name == THREAD_TIMES_SETTING)?;
-    Some(ThreadTimes::from_text(&settings.remove(at).1))
+async fn ask_details(line: &StatusLine) -> Option<DetailedStatus> {
+    timeout(ANSWER_TIME, line.detailed_status())
+        .await
+        .ok()?
+        .ok()?
 }
 
 impl ServerStatus {

@@ -16,6 +16,7 @@ mod progress;
 mod recorded_rows;
 mod run_outcome;
 mod server_shares;
+mod survey_rounds;
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -69,6 +70,8 @@ pub(crate) struct Measured {
     pub(crate) results: Results,
     /// Whether a user ended it early.
     pub(crate) interrupted: bool,
+    /// Whether it has reached its measured window.
+    pub(crate) has_window: bool,
 }
 
 /// Does the run.
@@ -116,9 +119,6 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
         return Err(error);
     }
     run.check_memory()?;
-    if config.started_store.is_some() {
-        run.await_clients().await?;
-    }
     run.guard_user_records().await?;
     run.fit_default_load();
     let sampling = ResourceSampling::start(&run.outcome.roster.addresses());
@@ -556,6 +556,7 @@ impl Run {
         Ok(Measured {
             results: results(&self.config, &self.intervals, &outcome)?,
             interrupted: outcome.interrupted,
+            has_window: window_start.is_some(),
         })
     }
 }

@@ -1,24 +1,20 @@
-//! Decides whether a run may overwrite the records that the [survey] has found.
+//! Decides whether a run may overwrite the records that the [survey](super::survey_rounds) has found.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::thread;
-use std::time::Instant;
 
 use anyhow::{Context, bail};
 use nix::unistd::{getpgrp, tcgetpgrp};
 use tokio::sync::oneshot;
 
 use super::Run;
-use super::progress::Activity;
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
-use crate::load::control::Command;
-use crate::load::survey;
 use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
-const CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite skips this check.";
+const CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite gives up the values.";
 
 /// The run has ended before its first write, because of this finding.
 #[derive(Debug, thiserror::Error)]
@@ -36,23 +32,18 @@ impl Run {
     /// # Errors
     /// When the run must not write.
     pub(super) async fn guard_user_records(&mut self) -> anyhow::Result<()> {
-        if self.config.overwrite == Overwrite::Always {
-            return Ok(());
+        let has_consent = self.config.overwrite == Overwrite::Always;
+        if !has_consent {
+            self.survey().await;
         }
-        self.progress.begin(Activity::Survey, Instant::now());
-        self.command(Command::Survey);
-        self.all_done(None).await;
-        let Some(finding) = self.finding().filter(|_| !self.is_ending()) else {
+        let lowest = self.lowest_finding_of_clients().await?;
+        let Some(record) = lowest.filter(|_| !has_consent) else {
             return Ok(());
         };
-        if self.config.overwrite == Overwrite::Never {
+        let finding = self.finding(record);
+        let Some(mut terminal) = terminal().filter(|_| self.config.overwrite == Overwrite::Ask)
+        else {
             bail!(OverwriteRefused(finding));
-        }
-        let Some(mut terminal) = terminal() else {
-            // Without the program's name: the launcher takes such a line for the client's last one.
-            let warning = format!("warning: {finding}. The run overwrites such values. {CURE}\n");
-            let _nobody_may_read = io::stderr().write_all(warning.as_bytes());
-            return Ok(());
         };
         write!(terminal, "{finding}.\n{CURE}\nOverwrite? [y/N] ")?;
         let answer = self.read_answer().await?;
@@ -70,11 +61,18 @@ impl Run {
         Ok(())
     }
 
-    fn finding(&self) -> Option<String> {
-        let key = self.config.spec.keys().key(self.user_records.lowest?);
-        let key = escaped(key.as_bytes());
-        let count = self.user_records.count;
-        let surveyed = grouped(survey::records(&self.config).count() as u64);
+    /// No client gets past this barrier, and so none writes, before all have surveyed their shares.
+    async fn lowest_finding_of_clients(&mut self) -> anyhow::Result<Option<u64>> {
+        // The barrier finds the greatest value, so the records are inverted, and 0 stands for no finding.
+        let own = self.user_records.lowest.map_or(0, |record| !record);
+        let greatest = self.greatest_before_run(own).await?;
+        Ok((greatest > 0).then_some(!greatest))
+    }
+
+    fn finding(&self, record: u64) -> String {
+        let key = escaped(self.config.spec.keys().key(record).as_bytes());
+        // The record may be another client's finding.
+        let count = self.user_records.count.max(1);
         let holds = if count == 1 {
             "holds a value"
         } else {
@@ -85,10 +83,10 @@ impl Run {
         } else {
             ""
         };
-        Some(format!(
-            "{} of the run's first {surveyed} keys {unread}{holds} that no benchmark wrote; the first is the key '{key}'",
+        format!(
+            "at least {} of the run's keys {unread}{holds} that no benchmark wrote; the first is the key '{key}'",
             grouped(count)
-        ))
+        )
     }
 
     /// A line from the terminal. It is empty if a signal ends the run first.

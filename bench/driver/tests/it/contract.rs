@@ -324,7 +324,7 @@ fn text_values_have_their_true_length_and_a_later_run_knows_them() {
     let is_text =
         |value: &Vec<u8>| value.len() == 33 && value.iter().all(u8::is_ascii_alphanumeric);
     assert!(store.records.lock().unwrap().values().all(is_text));
-    let (code, text) = measure(&store, &format!("{QUICK} --refuse-overwrite"));
+    let (code, text) = measure(&store, QUICK);
     assert_eq!(code, 0, "{text}");
 }
 

@@ -27,10 +27,7 @@ fn invalid_run(flaw: Flaw, flags: &str) -> (serde_json::Value, Vec<String>, Stri
 
 #[test]
 fn errors_in_every_stage_are_counted_and_cause_no_other_finding() {
-    for flags in [
-        "--refuse-overwrite --audit --check-linearizability 1",
-        STARTED,
-    ] {
+    for flags in ["--audit --check-linearizability 1", STARTED] {
         let (summary, faults, text) = invalid_run(Flaw::FailsOneIn(10), flags);
         assert_eq!(faults, ["unknown"], "{text}");
         assert!(

@@ -10,7 +10,7 @@ from functools import cache
 from pathlib import Path
 
 from bench.launcher.common import installation
-from bench.launcher.common.errors import LaunchError, SshFailed
+from bench.launcher.common.errors import LaunchError, OverwriteRefused, SshFailed
 from bench.launcher.common.flag_words import flag_value, label_of
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say
@@ -43,7 +43,7 @@ class InvalidRun(LaunchError):
 def with_consent(words: list[str], run: Callable[[list[str]], Outcome]) -> Outcome:
     """Repeats a run that has refused to overwrite the values of a running store, if the user agrees."""
     outcome = run(words)
-    refused = outcome.failure("overwrite-refused")
+    refused = outcome.failure(OverwriteRefused.kind)
     if refused is None:
         return outcome
     address = flag_value(words, "--target") or flag_value(words, "--hosts") or "the store"
@@ -52,10 +52,9 @@ def with_consent(words: list[str], run: Callable[[list[str]], Outcome]) -> Outco
 
 
 def confirm_overwrite(finding: str, cure: str) -> None:
-    """Asks at a terminal, and else warns. Any answer but yes ends the whole study, whose next run would ask again."""
+    """Asks at a terminal. Without one, or with any answer but yes, the whole study ends, because its next run would ask again."""
     if not _is_in_foreground():
-        complain(f"warning: {finding}. The run overwrites such values. {cure}")
-        return
+        raise OverwriteRefused(f"{finding}. {cure}")
     with nullcontext(sys.stderr) if sys.stderr.isatty() else open("/dev/tty", "w", encoding="utf-8") as terminal:
         print(f"{finding}.\n{cure}\nOverwrite? [y/N] ", end="", file=terminal, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
@@ -146,7 +145,7 @@ def in_turns(
         for name, turn in turns.items():
             try:
                 summary = turn(files / f"{number}-{name}")
-            except SshFailed:
+            except (SshFailed, OverwriteRefused):
                 raise
             except LaunchError as error:
                 say(f"{number:3} {name:<24} {error}")

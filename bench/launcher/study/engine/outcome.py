@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.launcher.common.errors import SSH_FAILURE, PortInUse, SshFailed, UsageError
+from bench.launcher.common.errors import SSH_FAILURE, OverwriteRefused, PortInUse, SshFailed, UsageError
 from bench.launcher.result_files import run_record
 from plots.summary import Summary
 
@@ -65,7 +65,9 @@ class Outcome:
         return (joined if message in joined else f"{joined}: {message}").replace("\n", " ")
 
     def require_result(self) -> None:
-        """Raises an error if the run says nothing about the store, because of its flags, of ssh, or of a port in use."""
+        """Raises an error if the run says nothing about the store, because of its flags, of a lack of consent, of ssh, or of a port in use."""
+        if refused := self.failure(OverwriteRefused.kind):
+            raise OverwriteRefused(f"{refused['finding']}. {refused['cure']}")
         if self.exit_code == UsageError.exit_code:
             raise UsageError(f"the flags of a run are refused: {self.reason}")
         if lost := self.failure(SshFailed.kind):

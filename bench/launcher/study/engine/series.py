@@ -14,7 +14,7 @@ from typing import Any, ClassVar
 
 from bench.launcher.command_line.arguments import PATH_FLAGS, located, parse
 from bench.launcher.common import flag_words, installation
-from bench.launcher.common.errors import LaunchError, SshFailed, UsageError
+from bench.launcher.common.errors import LaunchError, OverwriteRefused, SshFailed, UsageError
 from bench.launcher.common.passwords import hidden
 from bench.launcher.common.terminal import say
 from bench.launcher.deployments import kinds
@@ -144,7 +144,7 @@ class Series(Study):
 
     def tolerate(self, error: LaunchError) -> None:
         """For a study that goes on after a failed run. Raises the errors that end it all the same."""
-        if isinstance(error, (SshFailed, Mislabelled)) or self.options.on_failure == "stop":
+        if isinstance(error, (SshFailed, Mislabelled, OverwriteRefused)) or self.options.on_failure == "stop":
             raise error
 
     def conclude(self) -> int:

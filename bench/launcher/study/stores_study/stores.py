@@ -7,7 +7,7 @@ A STORE is one of these:
   a known name           batchkv, batchkv-resp, redis, valkey, kvrocks, garnet, memcached, etcd;
                          with -replicated three members, and redis-replicated-async and the like
   mine.toml              the description of your own store
-  redis://HOST:PORT      a store that runs already; the runs overwrite its keys 0, 1, 2 and so on
+  redis://HOST:PORT      a store that runs already; the runs write its keys 0, 1, 2 and so on
 
 Trials first find each store's best form: single or multi-key commands, threads and connections.
 The page has that form's throughput, latency and CPU time, and the commands that ran. Trials leave

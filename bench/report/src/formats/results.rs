@@ -12,16 +12,14 @@ use crate::verdict::Facts;
 
 use super::directory::{
     self, AUDIT_FILE, HISTORY_FILE, LATENCY_FILE, MEMBER_HISTORY_FILE, NODES_FILE,
-    PERCENTILES_FILE, RESOURCES_FILE, ReadError, SERIES_FILE, SUMMARY_FILE, parse,
+    PERCENTILES_FILE, RESOURCES_FILE, ReadError, SERIES_FILE, STAMP, SUMMARY_FILE, parse,
+    unstamped,
 };
 use super::latency_log::LatencyLog;
 use super::latency_table;
 use super::nodes::{self, NodeSeries};
 use super::series::Series;
 use super::summary::Summary;
-
-/// A table's first line says whose it is, if it begins like this.
-const STAMP: &str = "# run ";
 
 /// What a client, or a whole run, has measured.
 #[derive(Debug, Clone)]
@@ -44,14 +42,14 @@ pub struct Results {
 }
 
 impl Results {
-    /// Writes the files into `dir`, which is created if absent; an earlier summary goes first, and this
-    /// one comes last. One that cannot be written takes no other with it.
+    /// Writes the files into `dir`, which is created if absent; an earlier run's files go first, and the
+    /// summary comes last. One that cannot be written takes no other with it.
     ///
     /// # Errors
     /// When a file cannot be written; the error names the first.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
         fs::create_dir_all(dir).map_err(|error| directory::named(dir, error))?;
-        directory::remove(&dir.join(SUMMARY_FILE))?;
+        directory::remove_results(dir)?;
         let stamp = &self.summary.stamp();
         let mut written = Ok(());
         let mut put = |name: &str, bytes: &[u8]| {
@@ -168,14 +166,6 @@ impl StampedFiles<'_> {
 /// A table after a line that says whose it is.
 fn stamped(stamp: &str, table: &str) -> String {
     format!("{STAMP}{stamp}\n{table}")
-}
-
-/// The table without that line.
-fn unstamped(text: &str) -> &str {
-    match text.split_once('\n') {
-        Some((line, table)) if line.starts_with(STAMP) => table,
-        _ => text,
-    }
 }
 
 #[cfg(test)]

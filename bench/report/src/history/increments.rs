@@ -1,4 +1,5 @@
-//! The audit of increments. A run sets its counters to 0, adds 1 at a time, and reads all of them when no client writes any more.
+//! The audit of increments. A run resets its counters, adds 1 at a time, and reads all of them when no client writes any more.
+//! Here a counter's value is its distance from the value at which it began.
 //!
 //! 1. The counters add up to at least the acknowledged increments, and to at most the sent ones.
 //! 2. If all were acknowledged, a counter that ends at n has answered 1, 2, ... n. A checksum of the answers shows this, so a lost

@@ -34,6 +34,7 @@ pub(crate) struct StoreKind {
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
     pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
     pub(crate) ping: fn(Arc<TargetState>) -> BoxFuture<Result<(), Fault>>,
+    pub(crate) is_empty: fn(Arc<TargetState>) -> BoxFuture<Result<bool, Fault>>,
     pub(crate) try_contract: TryContract,
     pub(crate) first_unsupported: fn(Arc<TargetState>) -> BoxFuture<Option<String>>,
     pub(crate) choose_member: AwaitServer,
@@ -50,6 +51,7 @@ const fn kind<P: StoreProtocol>() -> StoreKind {
         check_options: |options| P::new(options).map(drop),
         check: |target| Box::pin(session::check::<P>(target)),
         ping: |target| Box::pin(async move { target.access.ping::<P>().await }),
+        is_empty: |target| Box::pin(session::is_empty::<P>(target)),
         try_contract: |target, occasion, id, warn| {
             Box::pin(
                 async move { contract::diagnose::<P>(&target.access, occasion, id, warn).await },

@@ -18,7 +18,7 @@ use batchkv_cpu::with_best_instructions;
 use batchkv_protocol::RequestWriter;
 use batchkv_protocol::record::{Update, When};
 use batchkv_report::history::history_row::RowOperation;
-use batchkv_workload::counters::FIRST_RECORD;
+use batchkv_workload::counters::{FIRST_RECORD, START_TEXT};
 use batchkv_workload::{Certainty, Floor, FormattedKey, FormattedKeys, Stamp, scans};
 
 use crate::clock;
@@ -167,6 +167,9 @@ impl Encoder {
         let epoch = self.epoch(partition);
         let wire = wire_key(key);
         let (fits, sequence) = match kind {
+            StepKind::SurveyGet if self.worker.updates.surveys_by_updates => {
+                return self.write_update(memory, index, key, frame);
+            }
             StepKind::Get
             | StepKind::ModifyGet
             | StepKind::CounterGet
@@ -241,7 +244,8 @@ impl Encoder {
         let record = step.record();
         let partition = step.partition();
         let epoch = self.epoch(partition);
-        let has_value = record < FIRST_RECORD && kind != StepKind::VersionedGet;
+        let is_get = matches!(kind, StepKind::VersionedGet | StepKind::SurveyGet);
+        let has_value = record < FIRST_RECORD && !is_get;
         let stamp = has_value.then(|| self.next_stamp(kind));
         let value_bytes = stamp.map_or(0, |stamp| self.worker.value_bytes(record, stamp));
         let state = &self.worker.updates;
@@ -254,13 +258,16 @@ impl Encoder {
         let unfilled = match (kind, &state.lifetime) {
             (StepKind::Increment, _) => target.write_head(frame, &state.increment),
             (StepKind::Load, _) if !has_value => {
-                let mut unfilled = frame.put(partition, epoch, wire_key(key), 1);
-                unfilled.iter_mut().for_each(|counter| counter.fill(b'0'));
+                let mut unfilled = frame.put(partition, epoch, wire_key(key), START_TEXT.len());
+                if let Some(counter) = &mut unfilled {
+                    counter.copy_from_slice(START_TEXT);
+                }
                 unfilled
             }
-            (StepKind::VersionedGet | StepKind::ConditionalPut, _) | (_, None) => {
+            (StepKind::VersionedGet | StepKind::SurveyGet | StepKind::ConditionalPut, _)
+            | (_, None) => {
                 let update = match kind {
-                    StepKind::VersionedGet => Update::get(),
+                    _ if is_get => Update::get(),
                     _ => state
                         .put
                         .when(When::Version(memory.versions[index].version)),

@@ -331,6 +331,10 @@ impl StoreProtocol for Redis {
         Ok(status)
     }
 
+    async fn is_empty(&mut self, store: &mut StoreStream) -> Result<bool, Fault> {
+        status::is_empty(store).await
+    }
+
     fn threads(&self) -> u32 {
         self.threads
     }

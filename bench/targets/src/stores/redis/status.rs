@@ -1,11 +1,11 @@
-//! What a store tells of itself, by `INFO`, `CONFIG GET` and `TIME`.
+//! What a store tells of itself, by `INFO`, `CONFIG GET`, `TIME` and `SCAN`.
 
 use std::collections::BTreeMap;
 
 use batchkv_protocol::Counters;
 
 use super::optional::{CONFIG_GET, INFO_ALL, TIME, ask_optional};
-use super::value::Value;
+use super::value::{Value, ask};
 use crate::store::{Fault, Removed, StoreStatus, StoreStream};
 
 /// Names and values.
@@ -35,12 +35,42 @@ const KEYDB_FIELD: &str = "mvcc_depth";
 /// These stores execute commands on several threads. Their "main thread" in `INFO` is the one that answers.
 const WITHOUT_MAIN_THREAD: [&str; 2] = ["Dragonfly", "KeyDB"];
 const MICROS_PER_SEC: u64 = 1_000_000;
+/// An empty store may answer `SCAN` with a page for each of its partitions.
+const EMPTY_PAGES_MAX: usize = 256;
 
 /// The number of replicas that are connected to a primary; `None` if the store does not tell it.
 pub(super) async fn replicas(store: &mut StoreStream) -> Result<Option<u64>, Fault> {
     let info = ask_optional(store, INFO_ALL, &[]).await?;
     let mut lines = info.text().lines();
     Ok(lines.find_map(|line| line.strip_prefix("connected_slaves:")?.parse().ok()))
+}
+
+/// Asks by `SCAN`, because some stores answer `DBSIZE` and `INFO` with an old count. A store without `INFO` is not asked: it is a proxy
+/// or unfinished, and may not survive the command.
+pub(super) async fn is_empty(store: &mut StoreStream) -> Result<bool, Fault> {
+    if product(&fields(&ask_optional(store, INFO_ALL, &[]).await?)).is_none() {
+        return Ok(false);
+    }
+    let mut cursor = "0".to_owned();
+    for _ in 0..EMPTY_PAGES_MAX {
+        let page = ask(store, &["SCAN", &cursor]).await?;
+        match page.items() {
+            [Value::Text(next), Value::List(keys)] if keys.is_empty() => cursor.clone_from(next),
+            _ => return Ok(false),
+        }
+        if cursor == "0" {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The names and values in a reply to `INFO`.
+fn fields(info: &Value) -> BTreeMap<&str, &str> {
+    info.text()
+        .lines()
+        .filter_map(|line| line.split_once(':'))
+        .collect()
 }
 
 /// A setting's value; `None` if the store does not tell it.
@@ -71,9 +101,7 @@ pub(super) async fn status(
 ) -> Result<StoreStatus, Fault> {
     let mut settings = Vec::new();
     let info = ask_optional(store, INFO_ALL, &[]).await?;
-    let info: BTreeMap<&str, &str> = { info.text().lines() }
-        .filter_map(|line| line.split_once(':'))
-        .collect();
+    let info = fields(&info);
     let told = |name: &str| info.get(name).copied();
     let count = |name: &str| told(name).and_then(|count| count.parse().ok()).unwrap_or(0);
     if let Some((name, version)) = product(&info) {

@@ -8,7 +8,7 @@ use batchkv_client::internal::operation_kind::AnswerMismatch;
 use batchkv_protocol::Answer;
 use batchkv_protocol::record::{UpdateAnswer, UpdateStatus, parse_number};
 use batchkv_workload::Stamp;
-use batchkv_workload::counters::FIRST_RECORD;
+use batchkv_workload::counters::{self, FIRST_RECORD};
 
 use super::{Checker, FollowUp};
 use crate::load::memory::{RequestMemory, VersionRead};
@@ -43,6 +43,7 @@ impl Checker {
                     .acknowledge(record, sum);
             }
             (StepKind::VersionedGet, Unchanged) => self.take_version(memory, index, step, &answer),
+            (StepKind::SurveyGet, Unchanged) => self.take_unstamped(step, answer.value),
             (StepKind::ConditionalPut, Unmet) => {
                 self.answered.puts += 1;
                 self.gain.counts.conflicts += 1;
@@ -123,7 +124,7 @@ impl Checker {
     #[inline]
     fn counter_value(&mut self, record: u64, value: Option<&[u8]>) -> u64 {
         self.worker.read(value.map_or(0, <[u8]>::len));
-        let count = value.and_then(|it| parse_number(it)?.try_into().ok());
+        let count = value.and_then(|it| counters::increments(parse_number(it)?));
         count.unwrap_or_else(|| {
             self.gain.checks.damaged += 1;
             let mut stats = self.worker.stats.borrow_mut();
