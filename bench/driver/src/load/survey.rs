@@ -14,12 +14,12 @@ const BATCH_BYTES: f64 = 128_000.0;
 const BATCH_SIZE_MAX: usize = 1024;
 
 /// Records whose values no benchmark wrote.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct UserRecords {
     pub(crate) count: u64,
     pub(crate) lowest: Option<u64>,
-    /// Some count only because the store did not show them.
-    pub(crate) has_unread: bool,
+    /// Present if some records count only because the store did not show them.
+    pub(crate) read_failure: Option<String>,
 }
 
 impl UserRecords {
@@ -27,18 +27,18 @@ impl UserRecords {
         self.merge(Self {
             count: 1,
             lowest: Some(record),
-            has_unread: false,
+            read_failure: None,
         });
     }
 
-    pub(super) fn add_unread(&mut self, record: u64) {
+    pub(super) fn add_unread(&mut self, record: u64, reason: impl FnOnce() -> String) {
         self.add(record);
-        self.has_unread = true;
+        self.read_failure.get_or_insert_with(reason);
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
         self.count += other.count;
-        self.has_unread |= other.has_unread;
+        self.read_failure = self.read_failure.take().or(other.read_failure);
         self.lowest = self.lowest.into_iter().chain(other.lowest).min();
     }
 }

@@ -150,7 +150,11 @@ impl TaskSet {
         if failed[0].is(StepKind::SurveyGet) {
             let found = &mut self.worker.stats.borrow_mut().user_records;
             for step in failed {
-                found.add_unread(step.record());
+                found.add_unread(step.record(), || {
+                    let server = self.worker.owner(step.partition());
+                    let reason = self.worker.store_refusal(server);
+                    reason.unwrap_or_else(|| "it got no answer".to_owned())
+                });
             }
             return;
         }

@@ -78,13 +78,12 @@ impl Run {
         } else {
             "hold values"
         };
-        let unread = if self.user_records.has_unread {
-            "cannot be read or "
-        } else {
-            ""
+        let (unread, cause) = match &self.user_records.read_failure {
+            Some(reason) => ("cannot be read or ", format!(". A read failed: {reason}")),
+            None => ("", String::new()),
         };
         format!(
-            "at least {} of the run's keys {unread}{holds} that no benchmark wrote; the first is the key '{key}'",
+            "at least {} of the run's keys {unread}{holds} that no benchmark wrote; the first is the key '{key}'{cause}",
             grouped(count)
         )
     }

@@ -390,12 +390,12 @@ impl Checker {
         }
         if step.is(StepKind::SurveyGet) {
             // A put may replace what a get cannot show, such as a hash of Redis or a value beyond our limit.
-            return self
-                .worker
-                .stats
-                .borrow_mut()
-                .user_records
-                .add_unread(record);
+            let reason = || {
+                let store_reason = self.worker.store_refusal(self.server);
+                store_reason.unwrap_or_else(|| refusal_text(&answer))
+            };
+            let mut stats = self.worker.stats.borrow_mut();
+            return stats.user_records.add_unread(record, reason);
         }
         self.gain.checks.errors += 1;
         // It certainly did not happen: should the connection be lost, it is none of the unknown writes.
@@ -408,10 +408,7 @@ impl Checker {
             .store_failed(ExampleKind::Refused, self.server, record)
         {
             self.worker
-                .example(ExampleKind::Refused, record, || match &answer {
-                    Answer::Refused(reason) => reason.to_string(),
-                    other => format!("{other:?}"),
-                });
+                .example(ExampleKind::Refused, record, || refusal_text(&answer));
         }
         if step.kind() == StepKind::Load {
             self.worker.load_refused(self.server, &answer);
@@ -556,4 +553,11 @@ fn stale(record: &str, stamp: Stamp, run: u16) -> String {
         "stale read of {record}: it returned {what} although a later write or delete had been \
          acknowledged before it was sent"
     )
+}
+
+fn refusal_text(answer: &Answer<'_>) -> String {
+    match answer {
+        Answer::Refused(reason) => reason.to_string(),
+        other => format!("{other:?}"),
+    }
 }
