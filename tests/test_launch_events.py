@@ -8,9 +8,11 @@ import os
 import shutil
 import signal
 import subprocess
+from pathlib import Path
 
+import false_clocks
 import pytest
-from support import PACED, RUN_SECS_MAX, SHORT, SLOW_ELECTIONS, Launcher
+from support import PACED, PROGRAMS, RUN_SECS_MAX, SHORT, SLOW_ELECTIONS, Launcher
 
 LOCAL = ("--local", "--no-plots")
 
@@ -162,3 +164,27 @@ def test_a_server_that_joins_and_one_that_is_drained_cost_no_operation(real: Lau
     assert checked["lost-writes"] == "fine", summary["reasons"]
     seen = json.loads((real.latest / "cluster-end.json").read_text())
     assert [each["id"] for each in seen["servers"] if each["state"] == "up"] == [1, 3, 4]
+
+
+FAKETIME = false_clocks.find_library("libfaketimeMT.so.1")
+
+
+@pytest.mark.loaded_cluster
+@pytest.mark.skipif(FAKETIME is None, reason="faketime is not installed: apt-get install faketime")
+def test_a_step_of_the_clock_does_not_move_the_rows_of_a_restarted_server(tmp_path: Path) -> None:
+    programs = tmp_path / "programs"
+    programs.mkdir()
+    for name in ("client", "admin"):
+        (programs / f"batchkv-{name}").symlink_to(PROGRAMS / f"batchkv-{name}")
+    stepped = f"export LD_PRELOAD={FAKETIME} FAKETIME=+2h FAKETIME_DONT_FAKE_MONOTONIC=1"
+    (programs / "batchkv-server").write_text(f'#!/bin/sh\ncase "$*" in *again-1-*) {stepped} ;; esac\nexec {PROGRAMS}/batchkv-server "$@"\n')
+    (programs / "batchkv-server").chmod(0o755)
+    launcher = Launcher(programs, tmp_path / "logs")
+    done = launcher.run("--replicas", "3", *LOCAL, *SHORT, *PACED, "--secs", "5", "--event", "1s kill 0 and 2s restart")
+    assert [event["took"] for event in events(launcher)] == [True, True], done.stdout + done.stderr
+
+    def first_time(name: str) -> float:
+        with (launcher.latest / name).open(newline="") as file:
+            return float(next(csv.DictReader(file))["unix_time"])
+
+    assert 0 < first_time("again-1-resources-node0.csv") - first_time("resources-node0.csv") < RUN_SECS_MAX

@@ -122,7 +122,9 @@ def test_etcd_says_that_a_transaction_is_too_long(tmp_path: Path) -> None:
     with store(ETCD, tmp_path) as address:
         target = f"--target etcd://{address}"
         until(lambda: "there is no key" in client(f"get k {target}", None), "etcd's leader")
-        assert "too many operations" in client(f"{SHORT} {target} --target-options txn-ops=200 --batch-size 200 --value-bytes 32", 1)
+        too_long = f"{SHORT} {target} --target-options txn-ops=200 --batch-size 200 --value-bytes 32"
+        assert "too many operations" in client(too_long, 2)
+        assert "too many operations" in client(f"{too_long} --overwrite", 1)
 
 
 def test_etcd_warns_of_its_quota_and_says_that_it_is_full(tmp_path: Path) -> None:
@@ -132,7 +134,8 @@ def test_etcd_warns_of_its_quota_and_says_that_it_is_full(tmp_path: Path) -> Non
         said = client(f"{SHORT} {target} --records 20000", 1)
         assert "its quota is 0.1 MiB" in said
         assert "database space exceeded" in said
-        assert "refused: " in client(f"put k v {target}", 1)
+        # etcd may apply a transaction before it answers with this error.
+        assert "it is unknown whether" in client(f"put k v {target}", 1)
 
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is not installed")

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use batchkv_telemetry::kernel_counters::unix_time_at;
+use batchkv_telemetry::steady_clock::unix_time_at;
 
 /// The time by which workers pace and measure. Tests can pause it.
 #[inline]

@@ -141,7 +141,7 @@ fn read_command_line() -> Result<(Args, Option<String>), ExitCode> {
     let parse = |words: &[OsString]| {
         parse_with_config::<Args>(words).map_err(|said| batchkv_cli::terminal::end(&said))
     };
-    let mut words = ycsb::command_line::rewrite(std::env::args_os().collect()).map_err(refuse)?;
+    let mut words = ycsb::command_line::rewrite(batchkv_cli::command_line()).map_err(refuse)?;
     let args = parse(&words)?;
     let run = match &args.command {
         Some(Command::VerifyWorkload { run, .. }) => run,

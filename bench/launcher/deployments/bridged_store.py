@@ -79,7 +79,7 @@ class BridgedStore(DescribedStore):
         }
         restarts = int(is_recheck)
         command = [*site.wrapper, site.binary, "run-store", "--bridge", *self.address_flags([_bridge_host(site)])]
-        command += ["--ready-secs", str(self.store.ready_secs), "--scratch", site.store_directory]
+        command += self.runner_flags(site, self.store)
         command += ["--only-listens", "--recheck-store"] if is_recheck else []
         command += ["--resources-file", f"{site.directory}/{again(restarts)}bridge-resources-{site.node.name}.csv"]
         command += ["--", *filled(self.store.bridge, values)]

@@ -13,7 +13,7 @@ from pathlib import Path
 from bench.launcher.command_line import flags
 from bench.launcher.command_line.arguments import Config
 from bench.launcher.common.errors import LaunchError
-from bench.launcher.common.flag_words import flag_value, without_flags
+from bench.launcher.common.flag_words import flag_value, label_of, without_flags
 from bench.launcher.common.terminal import warn
 from bench.launcher.deployments import placement
 from bench.launcher.deployments.deployment import Deployment
@@ -138,13 +138,18 @@ class DescribedStore(Deployment):
         """Whether an open port is the runner's only sign that a server is ready."""
         return self.has_members
 
+    def runner_flags(self, site: Site, store: StoreDescription) -> list[str]:
+        """The flags of `batchkv-client run-store` that servers and bridges share."""
+        allows_public = label_of(self.config.client_args).get("allow-public") == "true"
+        return ["--ready-secs", str(store.ready_secs), "--scratch", site.store_directory, *(["--allow-public"] if allows_public else [])]
+
     def server(self, sites: list[Site], hosts: Sequence[str], index: int, restarts: int = 0) -> Program:
         """--server-args follow the store's command, except that --threads sets that placeholder."""
         site = sites[index]
         store = self.description_of(index)
         given = [word.replace(RESULTS_PLACEHOLDER, site.store_results) for word in self.config.server_args]
         command = [*site.wrapper, site.binary, "run-store", *self.address_flags([hosts[index]])]
-        command += ["--ready-secs", str(store.ready_secs), "--scratch", site.store_directory]
+        command += self.runner_flags(site, store)
         command += ["--only-listens"] if self.only_listens else []
         command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv"]
         command += ["--", *store.words(self.placeholders(sites, hosts, index))]

@@ -10,10 +10,13 @@ import re
 import shlex
 from collections.abc import Iterable, Sequence
 
+from bench.launcher.common.passwords import private
 from bench.launcher.programs.queries import FAILURE_VARIABLE
 
 # With this variable, each of several clients appends a histogram to the line of each second.
 HISTOGRAMS_VARIABLE = "BATCHKV_PRINT_HISTOGRAMS"
+# A restarted server continues the clock of its predecessor by the file in this variable: see common/telemetry/src/steady_clock.rs.
+CLOCK_VARIABLE = "BATCHKV_CLOCK_FILE"
 # Output before this line comes from login scripts, which may not end their last line.
 BEGIN = "batchkv-begins"
 # Empty lines for login scripts that ask the user for input.
@@ -54,16 +57,19 @@ def _script(body: str) -> str:
     return f"{ENTERS}main() {{\n  printf '\\n{BEGIN}\\n'\n{body}\n}}\nmain; exit\n"
 
 
-def run_program(command: tuple[str, ...], directory: str) -> str:
+def run_program(command: tuple[str, ...], directory: str, clock_file: str) -> str:
     """Runs a command and ends it when standard input ends, so that it cannot outlive the launcher.
 
     Each line of standard input names a signal to send to the command. After STOP, the script prints SUSPENDED once the
     kernel shows the command as stopped.
     """
+    words, private_variables = private(command)
+    variables = {HISTOGRAMS_VARIABLE: "1", FAILURE_VARIABLE: "1", CLOCK_VARIABLE: clock_file} | private_variables
+    assignments = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables.items())
     return _script(f"""\
   exec 3<&0
   cd {shlex.quote(directory)} || exit 1
-  {HISTOGRAMS_VARIABLE}=1 {FAILURE_VARIABLE}=1 {shlex.join(command)} </dev/null 3<&- &
+  {assignments} {shlex.join(words)} </dev/null 3<&- &
   program=$!
   (
     while read -r signal <&3; do
@@ -90,9 +96,10 @@ def run_program(command: tuple[str, ...], directory: str) -> str:
   exit "$code\"""")
 
 
-def run_store(command: tuple[str, ...], directory: str) -> str:
+def run_store(command: tuple[str, ...], directory: str, clock_file: str) -> str:
     """As `run_program`, for `batchkv-client run-store`, which reads standard input itself."""
-    return _script(f"  cd {shlex.quote(directory)} && {FAILURE_VARIABLE}=1 exec {shlex.join(command)} 2>&1")
+    assignments = f"{FAILURE_VARIABLE}=1 {CLOCK_VARIABLE}={shlex.quote(clock_file)}"
+    return _script(f"  cd {shlex.quote(directory)} && {assignments} exec {shlex.join(command)} 2>&1")
 
 
 def unpack_store(directory: str) -> str:

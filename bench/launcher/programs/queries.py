@@ -10,6 +10,7 @@ from pathlib import Path
 
 from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.flag_words import Settings
+from bench.launcher.common.passwords import private
 
 # With this variable a failing program prints a line that begins with the mark: see common/cli/src/failure.rs.
 FAILURE_VARIABLE = "BATCHKV_PRINT_FAILURE"
@@ -85,8 +86,9 @@ def failure_of(line: str) -> dict[str, str] | None:
 
 
 def _run(program: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    environment = os.environ | {FAILURE_VARIABLE: "1"}
+    public_words, variables = private(words)
+    environment = os.environ | variables | {FAILURE_VARIABLE: "1"}
     try:
-        return subprocess.run([program, *words], capture_output=True, text=True, check=False, env=environment)
+        return subprocess.run([program, *public_words], capture_output=True, text=True, check=False, env=environment)
     except OSError as error:
         raise LaunchError(f"{program} does not run: {error}") from None

@@ -135,7 +135,7 @@ class _Running:
         )
         self._reader.start()
         script = scripts.run_store if program.runs_store else scripts.run_program
-        self._send(script(program.command, program.directory))
+        self._send(script(program.command, program.directory, f".clock-{program.node.role}-{program.node.name}"))
 
     def _send(self, script: str) -> None:
         try:

@@ -33,7 +33,7 @@ pub fn report(kind: &str, message: &str, details: &[(&str, &str)]) {
     if std::env::var_os(VARIABLE).is_none() {
         return;
     }
-    let typed: Vec<_> = std::env::args_os().collect();
+    let typed = crate::private_words::command_line();
     let mut object = Map::new();
     for (key, text) in [("kind", kind), ("message", message)].iter().chain(details) {
         let text = masked_text((*text).to_owned(), &typed);

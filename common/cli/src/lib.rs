@@ -8,6 +8,7 @@
 //! home             `~` in paths                           text_file       text files from any editor
 //! open_file_limit  the limit of open files        credentials     the flags for servers with TLS and users
 //! passwords        no message repeats the login of a URL
+//! private_words    words that travel in the environment
 //! unknown_flag     the error for an unknown long flag with one dash
 //! help             the layout of -h and --help
 //! failure          a failure as data, for the launcher
@@ -26,6 +27,7 @@ pub mod home;
 pub mod listen_address;
 pub mod open_file_limit;
 mod passwords;
+mod private_words;
 pub mod stop_signals;
 pub mod terminal;
 mod unknown_flag;
@@ -33,6 +35,7 @@ pub mod value_parsers;
 
 use std::ffi::OsString;
 
+pub use self::private_words::command_line;
 pub use batchkv_security::text_file;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Error, FromArgMatches};

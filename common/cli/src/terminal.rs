@@ -38,7 +38,7 @@ pub fn notice(program: &str, line: impl Display) {
 /// `text` with a mask for each password of this program's command line.
 #[must_use]
 pub fn without_passwords(text: String) -> String {
-    let typed: Vec<_> = std::env::args_os().collect();
+    let typed = crate::private_words::command_line();
     crate::passwords::masked_text(text, &typed)
 }
 

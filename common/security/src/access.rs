@@ -6,14 +6,17 @@
 //!    it logs in with a token.
 //! 3. While the files are optional, plain connections and peers without a token are let in, too. That is for the time in which
 //!    the servers of a cluster change one after the other.
+//! 4. A connection ends when a reload takes rights from the token that its peer has logged in with.
 
 use std::fmt;
+use std::future::pending;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::file_error::FileError;
@@ -21,6 +24,7 @@ use crate::limits::{
     FAREWELL_BYTES_MAX, FAREWELL_TIME, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIME_MAX, RELOAD_TIME,
     SESSION_BYTES, TOKEN_BYTES_MAX,
 };
+use crate::login::Login;
 use crate::rights::Rights;
 use crate::server_settings::{ListenerKind, PeerSettings, ServerFiles};
 use crate::stream::SecureStream;
@@ -37,8 +41,8 @@ pub struct AccessControl(Option<Arc<Guard>>);
 struct Guard {
     files: ServerFiles,
     peers: PeerSettings,
-    /// The files as they were when all of them were last right.
-    current: Mutex<Arc<ServerSide>>,
+    /// The files as they were when all of them were last right. Only a change of the users wakes the receivers.
+    current: watch::Sender<Arc<ServerSide>>,
     failed_logins: AtomicU64,
 }
 
@@ -86,7 +90,7 @@ impl AccessControl {
     /// # Errors
     /// When one of the files is unusable, or two do not fit together.
     pub fn load(files: ServerFiles, peers: PeerSettings) -> Result<Self, FileError> {
-        let current = Mutex::new(Arc::new(ServerSide::load(&files, &peers)?));
+        let current = watch::Sender::new(Arc::new(ServerSide::load(&files, &peers)?));
         Ok(Self(Some(Arc::new(Guard {
             files,
             peers,
@@ -95,15 +99,19 @@ impl AccessControl {
         }))))
     }
 
-    /// Reads the files again. New connections use them; existing ones keep theirs. If a file is unusable, the server goes on
-    /// with what it had.
+    /// Reads the files again. New connections use them, and existing ones [may be revoked](PeerAccess::revocation). If a file is
+    /// unusable, the server goes on with what it had.
     ///
     /// # Errors
     /// As [`load`](Self::load).
     pub fn reload(&self) -> Result<(), FileError> {
         if let Some(guard) = &self.0 {
             let read = Arc::new(ServerSide::load(&guard.files, &guard.peers)?);
-            *guard.current.lock().unwrap_or_else(PoisonError::into_inner) = read;
+            guard.current.send_if_modified(|current| {
+                let have_users_changed = current.users() != read.users();
+                *current = read;
+                have_users_changed
+            });
         }
         Ok(())
     }
@@ -159,15 +167,17 @@ impl AccessControl {
                 false => Err(Rejected::Plain(socket)),
             };
         }
-        let session = guard.current().session(kind).map_err(Rejected::Handshake)?;
+        let current = guard.current();
+        let session = current.session(kind).map_err(Rejected::Handshake)?;
         let mut stream = SecureStream::sealed(socket, session);
         let met = timeout(HANDSHAKE_TIME_MAX, stream.handshake()).await;
         if let Err(error) = met.unwrap_or_else(|_| Err(late())) {
             part(stream.into_socket()).await;
             return Err(Rejected::Handshake(error));
         }
-        let is_free = guard.files.is_optional || guard.current().users().is_none();
-        let rights = match is_free || stream.has_certificate() {
+        let is_free = guard.files.is_optional || current.users().is_none();
+        let is_server = current.do_certificates_grant_rights && stream.has_certificate();
+        let rights = match is_free || is_server {
             true => Rights::ALL,
             false => Rights::NONE,
         };
@@ -209,8 +219,7 @@ impl AccessControl {
 
 impl Guard {
     fn current(&self) -> Arc<ServerSide> {
-        let current = self.current.lock();
-        current.unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.borrow().clone()
     }
 }
 
@@ -237,6 +246,8 @@ pub struct PeerAccess {
     /// The rights before any login.
     first_rights: Rights,
     access: AccessControl,
+    /// The present login, for the future that [`revocation`](Self::revocation) has returned.
+    watched_login: Option<Arc<Mutex<Option<Login>>>>,
 }
 
 impl PeerAccess {
@@ -251,6 +262,39 @@ impl PeerAccess {
             rights,
             first_rights: rights,
             access,
+            watched_login: None,
+        }
+    }
+
+    /// Ready once a reload of the users has taken rights from the peer's login. The caller then closes the connection.
+    /// Call it before the first login. A protocol that logs in with each request does not need it.
+    pub fn revocation(&mut self) -> impl Future<Output = ()> + use<> {
+        let guard = self.access.0.as_ref().filter(|it| it.files.users.is_some());
+        let reloads = guard.map(|guard| guard.current.subscribe());
+        self.watched_login = guard.map(|_| Arc::default());
+        let watched = reloads.zip(self.watched_login.clone());
+        async move {
+            if let Some((mut reloads, login)) = watched {
+                while reloads.changed().await.is_ok() {
+                    let login = *login.lock().unwrap_or_else(PoisonError::into_inner);
+                    let current = reloads.borrow_and_update().clone();
+                    if current
+                        .users()
+                        .zip(login)
+                        .is_some_and(|(users, it)| !users.uphold(it))
+                    {
+                        return;
+                    }
+                }
+            }
+            pending().await
+        }
+    }
+
+    fn set_login(&mut self, login: Option<Login>) {
+        self.rights = login.map_or(self.first_rights, |login| login.rights);
+        if let Some(watched) = &self.watched_login {
+            *watched.lock().unwrap_or_else(PoisonError::into_inner) = login;
         }
     }
 
@@ -281,11 +325,12 @@ impl PeerAccess {
             return Ok(());
         };
         let is_short = token.len() <= TOKEN_BYTES_MAX;
-        let rights = is_short.then(|| users.rights(name, token)).flatten();
-        self.rights = rights.ok_or_else(|| {
+        let login = is_short.then(|| users.log_in(name, token)).flatten();
+        let login = login.ok_or_else(|| {
             guard.failed_logins.fetch_add(1, Ordering::Relaxed);
             LoginFailed
         })?;
+        self.set_login(Some(login));
         Ok(())
     }
 
@@ -308,7 +353,7 @@ impl PeerAccess {
 
     /// Takes back what a login has changed.
     pub fn log_out(&mut self) {
-        self.rights = self.first_rights;
+        self.set_login(None);
     }
 
     /// Whether the server has users, so that a token means something.

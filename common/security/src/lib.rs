@@ -21,6 +21,7 @@ mod blocking;
 mod credentials;
 mod file_error;
 mod limits;
+mod login;
 mod rights;
 mod server_settings;
 mod stream;
@@ -34,7 +35,7 @@ pub use credentials::{CredentialFiles, Credentials};
 pub use file_error::FileError;
 pub use limits::{FAILED_LOGIN_TIME, HANDSHAKE_TIME_MAX};
 pub use rights::Rights;
-pub use server_settings::{ListenerKind, PeerSettings, ServerFiles};
+pub use server_settings::{CLUSTER_AUTHORITY, ListenerKind, PeerSettings, ServerFiles};
 pub use stream::SecureStream;
 #[cfg(feature = "tls")]
 pub use tls::users;

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use tokio::io::ReadBuf;
 
-use crate::Rights;
 use crate::file_error::FileError;
+use crate::login::Login;
 use crate::server_settings::{ListenerKind, PeerSettings, ServerFiles};
 
 fn absent(path: &Path) -> FileError {
@@ -82,14 +82,20 @@ impl ClientSide {
 
 pub(crate) struct ServerSide {
     pub(crate) to_servers: ClientSide,
+    pub(crate) do_certificates_grant_rights: bool,
     pub(crate) certificate_end: u64,
     pub(crate) warnings: Vec<FileError>,
 }
 
+#[derive(PartialEq, Eq)]
 pub(crate) enum Users {}
 
 impl Users {
-    pub(crate) fn rights(&self, _: Option<&[u8]>, _: &[u8]) -> Option<Rights> {
+    pub(crate) fn log_in(&self, _: Option<&[u8]>, _: &[u8]) -> Option<Login> {
+        match *self {}
+    }
+
+    pub(crate) fn uphold(&self, _: Login) -> bool {
         match *self {}
     }
 }

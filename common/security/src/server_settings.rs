@@ -2,6 +2,9 @@
 
 use std::path::PathBuf;
 
+/// The common name of each authority that `batchkv-admin certificates` makes. Such an authority signs only for one cluster.
+pub const CLUSTER_AUTHORITY: &str = "batchkv cluster";
+
 /// The files by which a server knows itself and others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerFiles {
@@ -9,7 +12,7 @@ pub struct ServerFiles {
     pub certificate: PathBuf,
     /// Its key.
     pub key: PathBuf,
-    /// The authority that has signed `certificate`. Without [`PeerSettings::ca`], all its certificates give all rights.
+    /// The authority that has signed `certificate`. See [`PeerSettings::ca`] for the rights that its certificates give.
     pub ca: PathBuf,
     /// The [users](crate::users); `None`: clients need no token.
     pub users: Option<PathBuf>,
@@ -20,7 +23,8 @@ pub struct ServerFiles {
 /// How the servers of a cluster identify each other. By default they use the [`ServerFiles`].
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerSettings {
-    /// The only authority whose certificates give all rights.
+    /// The only authority whose certificates give all rights. A server with users takes [`ServerFiles::ca`] in its place only if that
+    /// has the name [`CLUSTER_AUTHORITY`].
     pub ca: Option<PathBuf>,
     /// The certificate that the server shows to other servers and to itself, and its key.
     pub identity: Option<(PathBuf, PathBuf)>,

@@ -1,8 +1,7 @@
 //! Reads the kernel's counters as one row of numbers.
 
 use std::path::Path;
-use std::sync::OnceLock;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 use std::{fs, io};
 
 use procfs_core::{CpuTime, KernelStats};
@@ -11,6 +10,7 @@ use crate::link_counters::LinkCounters;
 use crate::proc_files::{self, resident_bytes, secs};
 use crate::resource_series::{COLUMNS, LINK_COLUMNS, PROCESS_SYSTEM_COLUMN, core_columns};
 use crate::shaping::shaped_rates;
+use crate::steady_clock::unix_time;
 use crate::thread_times::ThreadTimes;
 
 /// The reason that the counters cannot be read.
@@ -177,26 +177,6 @@ pub fn file_system(path: &Path) -> Option<String> {
     let existing = { path.ancestors() }.find_map(|path| path.canonicalize().ok())?;
     let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
     proc_files::file_system(&mounts, &existing)
-}
-
-/// Seconds since 1970, by a clock that never jumps: the machine's clock at the first call, then a monotonic one.
-#[must_use]
-pub fn unix_time() -> Duration {
-    unix_time_at(Instant::now())
-}
-
-/// [`unix_time`] at an instant of this process.
-#[must_use]
-pub fn unix_time_at(instant: Instant) -> Duration {
-    static FIRST: OnceLock<(Instant, Duration)> = OnceLock::new();
-    let (first, unix) = FIRST.get_or_init(|| {
-        let unix = SystemTime::now().duration_since(UNIX_EPOCH);
-        (Instant::now(), unix.unwrap_or_default())
-    });
-    match instant.checked_duration_since(*first) {
-        Some(after) => *unix + after,
-        None => unix.saturating_sub(*first - instant),
-    }
 }
 
 /// User, system, softirq and steal time of one core, or of all.

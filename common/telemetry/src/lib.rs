@@ -9,6 +9,7 @@
 //! - `process_tree` sums the resources of this process's descendants, and `listeners` finds their ports.
 //! - `thread_log` samples the threads of those processes, and finds the busiest one in a window.
 //! - `resource_series` is pure: rows of numbers, their file, and the growth of each counter between two moments.
+//! - [`steady_clock`] gives the rows their times.
 //! - [`csv_table`] writes and reads such a file.
 //! - [`container`] reads the limits that a container sets.
 //! - [`metrics`] serves a program's metrics to Prometheus.
@@ -27,6 +28,7 @@ mod proc_files;
 mod process_tree;
 mod resource_series;
 mod shaping;
+pub mod steady_clock;
 mod thread_log;
 mod thread_times;
 

@@ -12,8 +12,8 @@ use std::fs;
 use std::path::Path;
 
 use crate::csv_table;
-use crate::kernel_counters::unix_time;
 use crate::proc_files::{process_stat, secs};
+use crate::steady_clock::unix_time;
 
 const COLUMNS: [&str; 6] = ["unix_time", "secs", "process", "thread", "name", "cpu_secs"];
 const WHOLE_PROCESS: i32 = 0;

@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use batchkv_security::CLUSTER_AUTHORITY;
 use batchkv_security::text_file::decode_pem;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
@@ -18,7 +19,6 @@ use rcgen::{
 
 use super::file_replacement::{NewFile, lock, replace};
 
-const AUTHORITY: &str = "batchkv cluster";
 const AUTHORITY_DAYS: u32 = 3650;
 /// Every server is reached by these names from its own machine.
 const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -97,7 +97,7 @@ fn existing_authority(directory: &Path, ca: &Paths) -> anyhow::Result<Option<Key
         (true, true) => {
             let found = read_key(&ca.key)?;
             let is_pair = blocks(&ca.certificate)?.iter().any(|der| {
-                contains(der, AUTHORITY.as_bytes()) && contains(der, found.public_key_raw())
+                contains(der, CLUSTER_AUTHORITY.as_bytes()) && contains(der, found.public_key_raw())
             });
             ensure!(
                 is_pair,
@@ -110,7 +110,8 @@ fn existing_authority(directory: &Path, ca: &Paths) -> anyhow::Result<Option<Key
                 fs::read_dir(directory).with_context(|| directory.display().to_string())?;
             let paths = entries.flatten().map(|entry| entry.path());
             let mut certificates = paths.filter(|path| path.extension() == Some("pem".as_ref()));
-            if let Some(signed) = certificates.find(|path| has(path, AUTHORITY.as_bytes())) {
+            if let Some(signed) = certificates.find(|path| has(path, CLUSTER_AUTHORITY.as_bytes()))
+            {
                 let signed = signed.display();
                 bail!(
                     "{certificate} and {key} are missing, but {signed} has an authority: copy them back, {cure}"
@@ -189,7 +190,7 @@ fn authority() -> anyhow::Result<CertificateParams> {
     let mut parameters = lasting(CertificateParams::new([])?, AUTHORITY_DAYS)?;
     parameters
         .distinguished_name
-        .push(DnType::CommonName, AUTHORITY);
+        .push(DnType::CommonName, CLUSTER_AUTHORITY);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(parameters)

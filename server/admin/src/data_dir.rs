@@ -5,7 +5,8 @@ use std::{fs, io, iter};
 
 use anyhow::{Context, anyhow, bail};
 use batchkv_journal::{
-    ASSIGNMENT_FILE, Disk, IN_FILES, LogRow, MEMBER, Replay, is_cluster_backup, open_for_backup,
+    ASSIGNMENT_FILE, Disk, ENGINE_FILES, IN_FILES, LogRow, MEMBER, Replay, is_cluster_backup,
+    open_for_backup,
 };
 use batchkv_store::{FilesReport, LsmFiles, check_lsm};
 use tempfile::TempDir;
@@ -13,9 +14,6 @@ use tempfile::TempDir;
 use crate::backup::Backup;
 use crate::target::TargetDirectory;
 use crate::text_output::{counted, mebibytes};
-
-/// The directory of the engine `lsm`, below a data directory.
-pub(crate) const ENGINE_FILES: &str = "lsm";
 
 /// Reads a stopped server's directory without writing there. Returns a description of its content.
 pub(crate) fn check(path: &Path) -> anyhow::Result<String> {

@@ -104,6 +104,8 @@ enum ConnectionEnd {
     WriteTimeout,
     /// The peer did not read a long answer while others waited for its memory.
     Stalled,
+    /// The peer's user has lost rights. It gets no reason, because an answer may be written only in part.
+    Revoked,
 }
 
 impl From<io::Error> for ConnectionEnd {
@@ -152,20 +154,25 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
 /// Serves one connection until it ends. A connection that ends with answers unsent or a frame unfinished counts as
 /// dropped.
 pub(crate) async fn serve<X: DynExecutor + ?Sized, P: Protocol<X>>(
-    (stream, peer): (SecureStream<TcpStream>, PeerAccess),
+    (stream, mut peer): (SecureStream<TcpStream>, PeerAccess),
     mut open: OpenConnection,
     context: &ThreadContext<X>,
 ) {
     open.dropped = true;
     let _connected = context.budget.connected();
     let mut connection = Connection::<X, P>::new(stream, context);
+    let revocation = peer.revocation();
     connection.session.let_in(peer);
     connection.session.connected(&connection.stream);
     if let Some(reason) = open.refusal {
         connection.session.refuse_clients(reason);
     }
     connection.open = Some(open);
-    let end = connection.converse().await;
+    let end = tokio::select! {
+        biased;
+        () = revocation => ConnectionEnd::Revoked,
+        end = connection.converse() => end,
+    };
     connection.publish_counters();
     let is_dropped = !matches!(end, ConnectionEnd::ClosedWithReason(_)) && !connection.is_clean();
     if let Some(open) = &mut connection.open {
@@ -196,6 +203,7 @@ pub(crate) async fn serve<X: DynExecutor + ?Sized, P: Protocol<X>>(
         }
         ConnectionEnd::ClosedWithReason(_) | ConnectionEnd::Shutdown => {}
         ConnectionEnd::Stalled => return context.stats.closed(CloseReason::Exhausted),
+        ConnectionEnd::Revoked => return context.stats.closed(CloseReason::NotAllowed),
         ConnectionEnd::PeerClosed | ConnectionEnd::WriteTimeout => return,
     }
     connection.linger().await;

@@ -17,11 +17,11 @@ pub(crate) struct AccessArgs {
     /// The key of --tls-cert
     #[arg(long, value_name = "FILE")]
     tls_key: Option<PathBuf>,
-    /// The CA that signed --tls-cert. Without --tls-peer-ca, every certificate from this CA grants all rights
+    /// The CA that signed --tls-cert
     #[arg(long, value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// The CA by which servers identify each other; use it for this cluster only. Only its certificates then grant all rights
-    /// [default: --tls-ca]
+    /// [default: --tls-ca, if `batchkv-admin certificates` made it]
     #[arg(long, value_name = "FILE")]
     tls_peer_ca: Option<PathBuf>,
     /// The certificate that this server shows to other servers, with serverAuth and clientAuth [default: --tls-cert]

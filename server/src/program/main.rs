@@ -110,6 +110,8 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         bound,
         rates(&settings),
     )?;
+    // From here on the server creates only files with records.
+    batchkv_journal::make_new_files_private();
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let durability = settings.data.map(durability);
     let membership = { settings.cluster }

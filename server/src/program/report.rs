@@ -4,7 +4,7 @@
 //! fails, the server reports it once and stops writing there. The program's exit code shows the failure at the end.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use batchkv_protocol::Refusal;
 use batchkv_server::Observer;
 use batchkv_server::stats::{CloseReason, Snapshot};
-use batchkv_telemetry::kernel_counters::unix_time;
+use batchkv_telemetry::steady_clock::unix_time;
 use batchkv_telemetry::{ProgramUse, Sampler, Series, csv_table};
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -398,12 +398,30 @@ impl Resources {
     }
 }
 
+/// Checks that `path` is no file of the user. The tables of a server all begin with the same column.
+fn check_replaceable(path: &Path) -> io::Result<()> {
+    if !path.is_file() {
+        return Ok(());
+    }
+    let first_column = CSV_COLUMNS[0].as_bytes();
+    let mut head = Vec::new();
+    File::open(path)?
+        .take(first_column.len() as u64)
+        .read_to_end(&mut head)?;
+    if head.is_empty() || head == first_column {
+        return Ok(());
+    }
+    let reason = "no server wrote the file that is there; move it away, or name another";
+    Err(io::Error::new(io::ErrorKind::AlreadyExists, reason))
+}
+
 fn create_csv<C: std::fmt::Display>(
     flag: &str,
     path: &Path,
     columns: &[C],
 ) -> anyhow::Result<File> {
     let create = || {
+        check_replaceable(path)?;
         let mut csv = File::create(path)?;
         csv.write_all(csv_table::line(columns).as_bytes())?;
         io::Result::Ok(csv)

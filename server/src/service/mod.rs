@@ -20,7 +20,7 @@ use std::time::Instant;
 
 use batchkv_protocol::Status;
 use batchkv_store::{Engine, Exportable};
-use batchkv_telemetry::kernel_counters::unix_time;
+use batchkv_telemetry::steady_clock::unix_time;
 use batchkv_telemetry::{machine, memory_bytes, threads_cpu};
 use tokio::sync::watch;
 

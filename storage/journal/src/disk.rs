@@ -1,16 +1,15 @@
 //! The file system as a [`Directory`](crate::Directory).
 
 use crate::directory;
+use crate::format::LOCK;
+use crate::permissions::make_store_private;
 use nix::fcntl::posix_fallocate;
-use nix::sys::stat::{Mode, umask};
 use nix::sys::statvfs::statvfs;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-/// The lock file, locked by the process that uses the directory.
-const LOCK: &str = "LOCK";
 /// The file that completes a cluster's backup.
 pub const CLUSTER_BACKUP_LIST: &str = "backup.json";
 
@@ -36,7 +35,7 @@ impl Drop for Lock {
 }
 
 impl Disk {
-    /// Locks the directory, and creates it if it is missing.
+    /// Locks the directory, and creates it if it is missing. Only their owner can read the store's existing files afterwards.
     ///
     /// # Errors
     /// When another process uses it ([`io::ErrorKind::WouldBlock`]), or it is a cluster's backup
@@ -61,6 +60,13 @@ impl Disk {
         let lock = make_directory(path).and_then(|()| open());
         let lock = lock.map_err(with_remedy)?;
         lock.try_lock()?;
+        // Some file systems have no modes, and a server must still start on them.
+        if let Err(error) = make_store_private(path) {
+            tracing::warn!(
+                "other users may be able to read the records in {}: {error}",
+                path.display()
+            );
+        }
         Ok(Self {
             path: path.to_owned(),
             is_written: true,
@@ -109,11 +115,6 @@ impl Disk {
 pub fn is_cluster_backup(path: &Path) -> bool {
     let names = [CLUSTER_BACKUP_LIST, "partition-0.snapshot"];
     names.iter().any(|name| path.join(name).exists())
-}
-
-/// Gives only their owner access to the files and directories that this process creates from now on.
-pub fn make_new_files_private() {
-    umask(Mode::S_IRWXG | Mode::S_IRWXO);
 }
 
 /// Adds what to do about a directory that cannot be written: in a container it is often a volume of another user, or none.

@@ -19,6 +19,8 @@ pub(crate) fn next_segment_bytes(segment_bytes: u64, free_bytes: u64) -> u64 {
 
 /// The file in which a server outside a cluster keeps its assignment of partitions, beside the journal's files.
 pub const ASSIGNMENT_FILE: &str = "assignment";
+/// The subdirectory of a data directory for an engine's own files.
+pub const ENGINE_FILES: &str = "lsm";
 
 /// The last bytes of the store id of a cluster member. Other store ids end with two numbers, of which the first is smaller.
 pub const MEMBER: [u8; 8] = [0xff; 8];

@@ -33,6 +33,8 @@ pub(crate) const FRAMING_BYTES: usize = 24;
 /// Longest body, in bytes.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 
+/// The lock file, locked by the process that uses the directory.
+pub(crate) const LOCK: &str = "LOCK";
 /// Marks a copy as incomplete: no store starts from a directory with this file.
 pub(crate) const UNFINISHED_COPY: &str = "copy.unfinished";
 /// The name of an unfinished checkpoint.

@@ -39,6 +39,7 @@ mod group_commit;
 mod last_segment;
 mod log_row;
 mod notice;
+mod permissions;
 mod recovery;
 mod recovery_progress;
 mod replay;
@@ -52,18 +53,17 @@ pub use self::backup::open_for_backup;
 pub use self::checkpoint::CheckpointWriter;
 pub use self::commit_schedule::{CommitSchedule, DiskNotices};
 pub use self::directory::{Directory, File};
-pub use self::disk::{
-    CLUSTER_BACKUP_LIST, Disk, is_cluster_backup, make_directory, make_new_files_private,
-};
+pub use self::disk::{CLUSTER_BACKUP_LIST, Disk, is_cluster_backup, make_directory};
 pub use self::disk_budget::DiskBudget;
 pub use self::disk_space::DiskSpace;
 pub use self::durability::{
-    ASSIGNMENT_FILE, CHECKPOINT_AFTER_BYTES, Durability, IN_FILES, MEMBER, SEGMENT_BYTES,
-    SyncPolicy,
+    ASSIGNMENT_FILE, CHECKPOINT_AFTER_BYTES, Durability, ENGINE_FILES, IN_FILES, MEMBER,
+    SEGMENT_BYTES, SyncPolicy,
 };
 pub use self::error::{JournalFault, OpenError};
 pub use self::group_commit::{CommitRules, CommitSignals, GroupCommit, LogMark, ReleaseDecision};
 pub use self::log_row::{LastVersion, LogRow};
+pub use self::permissions::make_new_files_private;
 pub use self::recovery::{check, open};
 pub use self::recovery_progress::Progress;
 pub use self::replay::{RecoveryReport, Replay};

@@ -20,7 +20,7 @@ impl Authority {
         let mut parameters = CertificateParams::default();
         parameters
             .distinguished_name
-            .push(DnType::CommonName, "authority of a test");
+            .push(DnType::CommonName, "batchkv cluster");
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         fs::create_dir_all(directory).unwrap();

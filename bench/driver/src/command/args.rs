@@ -100,6 +100,9 @@ pub(crate) struct RunStoreArgs {
     /// The server is ready once it listens. A member may need the others to answer, and a server behind a bridge has its own protocol
     #[arg(long)]
     pub(crate) only_listens: bool,
+    /// The program may listen on an address that strangers can reach
+    #[arg(long)]
+    pub(crate) allow_public: bool,
     /// The program is a bridge to the store
     #[arg(long)]
     pub(crate) bridge: bool,
@@ -338,9 +341,9 @@ pub(crate) struct RunArgs {
     /// evictions are no faults. Limit --in-flight, since a record is missed until its put arrives
     #[arg(long, help_heading = help::WORKLOAD)]
     pub(super) cache: bool,
-    /// Seed of the random streams
-    #[arg(long, value_name = "NUMBER", default_value_t = 1, allow_negative_numbers = true, value_parser = count(0, u64::MAX), help_heading = help::WORKLOAD)]
-    pub(super) seed: u64,
+    /// Seed of the random streams [default: 1; with --cache a new one in each run]
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, value_parser = count(0, u64::MAX), help_heading = help::WORKLOAD)]
+    pub(super) seed: Option<u64>,
     /// This client's index, from 0, and the number of clients in the run
     #[arg(long, value_name = "I/N", default_value = "0/1", value_parser = place, help_heading = help::CLIENTS)]
     pub(super) client: ClientPosition,
@@ -363,7 +366,7 @@ pub(crate) struct RunArgs {
     /// Serves Prometheus metrics on this address, at /metrics; port 0 picks a free port
     #[arg(long, value_name = "HOST:PORT", help_heading = help::OUTPUT)]
     pub(super) metrics_listen: Option<String>,
-    /// Allows a public address for --metrics-listen
+    /// Allows a public address for --metrics-listen, and for a store that run-cluster.sh starts
     #[arg(long, help_heading = help::OUTPUT)]
     pub(super) allow_public: bool,
     /// Samples records that get at most this share of all operations (1: every record, up to 1,024), records their history

@@ -75,6 +75,8 @@ pub(crate) struct Config {
     pub(crate) created: Instant,
     /// The seed of the random streams.
     pub(crate) seed: u64,
+    /// Whether the run [draws its seed](Self::draw_seed).
+    draws_seed: bool,
     pub(crate) load_origin: LoadOrigin,
     /// Present if the default load has smaller batches than usual.
     pub(crate) reduction: Option<Reduction>,
@@ -181,7 +183,8 @@ impl Config {
             mix_flag,
             overwrite: overwrite(args),
             created: Instant::now(),
-            seed: args.seed,
+            seed: args.seed.unwrap_or(1),
+            draws_seed: args.cache && args.seed.is_none(),
             load_origin: load.origin,
             reduction: load.reduction,
             has_calibration,
@@ -406,6 +409,14 @@ impl Config {
             task,
             self.tasks,
         )
+    }
+
+    /// With the seed of an earlier run, a cache would hold the very keys that this run asks for. So the seed is the run's id, which
+    /// all clients share.
+    pub(crate) fn draw_seed(&mut self, run: u64) {
+        if self.draws_seed {
+            self.seed = u64::from(run as u32);
+        }
     }
 
     /// Samples again the records whose histories are checked, by the seed and the run's id.

@@ -95,7 +95,8 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
         joined = join => joined?,
         () = signals.next() => bail!("interrupted before the run began"),
     };
-    // The sample of recorded records depends on the run's id, which is unknown before the clients meet.
+    // These two depend on the run's id, which is unknown before the clients meet.
+    config.draw_seed(id);
     config.draw_watch_list(id);
     let config = Arc::new(config);
     let mut run = Run::new(Arc::clone(&config), id, signals, barrier);

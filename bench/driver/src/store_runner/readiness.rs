@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use batchkv_cli::listen_address::address_unless_public;
 use batchkv_security::Credentials;
 use batchkv_targets::{Diagnosis, Occasion, StoreAddress, Target};
 use batchkv_telemetry::{Descendants, listening_addresses};
@@ -34,7 +35,7 @@ pub(super) struct LastBreach {
 /// Waits for any reply to a get. If the reply is wrong, the client explains that. With `only_listens`, a connection is enough.
 ///
 /// # Errors
-/// When the store has not answered within `ready_secs`.
+/// When the store has not answered within `ready_secs`, or strangers can reach it.
 pub(super) async fn wait(
     args: &RunStoreArgs,
     last_breach: &RefCell<LastBreach>,
@@ -69,11 +70,15 @@ pub(super) async fn wait(
         sleep(RETRY_PAUSE).await;
         probed = Instant::now();
     }
-    let listeners = listening_addresses(&Descendants::now()?.ids);
-    if let Some(open) = listeners.iter().find(|it| it.ip().is_unspecified()) {
-        notify(&format!(
-            "the {noun} listens on {open}, which includes the node's public addresses; make it listen only on its {{address}}"
-        ));
+    if args.allow_public {
+        return Ok(());
+    }
+    // The store has no password, so any stranger who reaches it can use it.
+    let cure = "make it listen only on its {address}, or add --allow-public";
+    for listener in listening_addresses(&Descendants::now()?.ids) {
+        if let Err(reason) = address_unless_public(&listener.to_string(), Some(cure)) {
+            bail!("the {noun} listens on {listener}: {reason}");
+        }
     }
     Ok(())
 }
@@ -165,6 +170,7 @@ mod tests {
             resources_file: "".into(),
             scratch: "".into(),
             only_listens: false,
+            allow_public: false,
             bridge: false,
             recheck_store: false,
             command: Vec::new(),

@@ -45,8 +45,10 @@ class Side:
         return label_of(self.words) | commits
 
     def request(self, name: str, common: list[str], defaults: Mapping[str, str]) -> Request:
-        typed = label_of([*self.words, *common])
-        left_open = [f"--{setting}={value}" for setting, value in defaults.items() if setting not in typed]
+        decided = set(label_of([*self.words, *common]))
+        if flag_words.is_running_cache([*self.words, *common]):
+            decided.add("seed")
+        left_open = [f"--{setting}={value}" for setting, value in defaults.items() if setting not in decided]
         words = [*self.words, *common, *left_open, *self.bound]
         launcher = self.sources / "run-cluster.sh" if self.sources else None
         return Request(name, measurement.without_servers(words) if self.is_running else words, commit_launcher=launcher)

@@ -147,7 +147,7 @@ class Grid(Study):
             "order": run.order,
             "command": " ".join([self._definition.command(run), *request.words[len(self._definition.words(run)) :]]),
             "flags": self._definition.flags_of(run),
-            "seed": run.seed,
+            "seed": self._definition.flags_of(run).get("seed"),
             "commit": summary.get("commit", "unknown"),
             "host": socket.gethostname(),
             "started_at": began.isoformat().replace("+00:00", "Z"),

@@ -53,5 +53,8 @@ def check_programs(programs: dict[str, str], earlier: list[Row]) -> None:
 
 
 def _labelled(definition: Definition, row: Row, name: str) -> Labelled:
-    label = label_of(definition.point_words(Run(0, row["part"], row["point"], row["repetition"])))
+    run = Run(0, row["part"], row["point"], row["repetition"])
+    label = label_of(definition.point_words(run))
+    if "seed" not in definition.flags_of(run):
+        label.pop("seed", None)
     return Labelled(f"{name} ({describe(row['point'])})", label, description.describe(row["summary"]))

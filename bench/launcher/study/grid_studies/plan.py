@@ -14,6 +14,7 @@ from typing import Any
 
 from bench.launcher.common import installation
 from bench.launcher.common.errors import UsageError
+from bench.launcher.common.flag_words import is_running_cache
 from bench.launcher.study.grid_studies.axes import (
     AXES,
     FLAG_NAMES,
@@ -145,7 +146,10 @@ class Definition:
 
     def flags_of(self, run: Run) -> dict[str, Value]:
         """The flags of a run, with the values of its point."""
-        flags = self.flags | run.point | {"seed": run.seed}
+        flags = self.flags | run.point
+        own_words = [f"--{name}" for name, value in flags.items() if value != "no"]
+        if not is_running_cache([*own_words, "--client-args", self.client_args, *self.launcher_args]):
+            flags["seed"] = run.seed
         if connections := self.connections.get(key(run.part, run.point, 0)):
             flags["connections"] = connections
         if "split" in flags:

@@ -193,7 +193,7 @@ fn errors_of_etcd_have_their_reason_and_outcome() {
         (
             429,
             "etcdserver: mvcc: database space exceeded",
-            "Refused(DiskFull)",
+            "Refused(Unsettled)",
             "etcdctl compact",
         ),
         (

@@ -14,6 +14,7 @@ use rustls::{CertificateError, Error, RootCertStore};
 use super::session::{KEY_KINDS, explained};
 use super::{certificate, provider};
 use crate::file_error::{FileError, PUBLIC, SECRET, read};
+use crate::server_settings::CLUSTER_AUTHORITY;
 use crate::text_file::decode_pem;
 
 /// The certificates in a file, in PEM; at least one.
@@ -32,6 +33,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> 
 }
 
 /// The trusted certificates of one file.
+#[derive(Clone)]
 pub(super) struct Authority<'a> {
     pub(super) path: &'a Path,
     pub(super) roots: Arc<RootCertStore>,
@@ -41,7 +43,26 @@ pub(super) struct Authority<'a> {
 
 impl<'a> Authority<'a> {
     pub(super) fn read(path: &'a Path) -> Result<Self, FileError> {
-        let certificates = certificates(path)?;
+        Self::of(path, certificates(path)?)
+    }
+
+    /// Those of the certificates that `batchkv-admin certificates` has made; `None` if there is no such one.
+    pub(super) fn of_cluster(&self) -> Result<Option<Self>, FileError> {
+        let is_of_cluster = |der: &&CertificateDer<'_>| {
+            certificate::Fields::of(der).is_some_and(|it| it.common_names == [CLUSTER_AUTHORITY])
+        };
+        let found: Vec<_> = self
+            .certificates
+            .iter()
+            .filter(is_of_cluster)
+            .cloned()
+            .collect();
+        (!found.is_empty())
+            .then(|| Self::of(self.path, found))
+            .transpose()
+    }
+
+    fn of(path: &'a Path, certificates: Vec<CertificateDer<'static>>) -> Result<Self, FileError> {
         let mut roots = RootCertStore::empty();
         for certificate in &certificates {
             roots.add(certificate.clone()).map_err(|error| {

@@ -25,6 +25,8 @@ pub(crate) struct ServerSide {
     /// For connections to other servers of the cluster.
     pub(crate) to_servers: ClientSide,
     users: Option<Users>,
+    /// False if the server has no authority for peers. A client's certificate then proves nothing.
+    pub(crate) do_certificates_grant_rights: bool,
     /// When the first certificate of the server's chains ends, in seconds since 1970.
     pub(crate) certificate_end: u64,
     /// Faults of the files that lock out only some clients.
@@ -37,7 +39,9 @@ impl ServerSide {
         let chain = Chain::read(&files.certificate)?;
         let mut certificate_end = chain.check_as_server(&authority)?;
         let for_clients = chain.with_key(&files.key)?;
-        let peer_authority = peers.ca.as_deref().map_or(Ok(authority), Authority::read)?;
+        let peer_authority = peer_authority(files, peers, &authority)?;
+        let do_certificates_grant_rights = peer_authority.is_some();
+        let peer_authority = peer_authority.unwrap_or(authority);
         let mut for_peers = for_clients.clone();
         if let Some((certificate, key)) = &peers.identity {
             let chain = Chain::read(certificate)?;
@@ -80,6 +84,7 @@ impl ServerSide {
             to_servers: ClientSide::of_server(&peer_authority, for_peers.clone())?,
             warnings: warnings(files, &chain, certificate_end, users.as_ref()),
             users,
+            do_certificates_grant_rights,
             certificate_end,
         })
     }
@@ -99,6 +104,28 @@ impl ServerSide {
     pub(crate) fn users(&self) -> Option<&Users> {
         self.users.as_ref()
     }
+}
+
+/// The authority whose certificates grant all rights, if there is one. Any other `authority` may also sign for strangers.
+fn peer_authority<'a>(
+    files: &ServerFiles,
+    peers: &'a PeerSettings,
+    authority: &Authority<'a>,
+) -> Result<Option<Authority<'a>>, FileError> {
+    if let Some(path) = &peers.ca {
+        return Authority::read(path).map(Some);
+    }
+    // Without users, a client has all rights even without a certificate.
+    if files.users.is_none() {
+        return Ok(Some(authority.clone()));
+    }
+    let of_cluster = authority.of_cluster()?;
+    if of_cluster.is_none() && (peers.connects || peers.identity.is_some()) {
+        let reason = "the members identify each other by certificates that grant all rights, and this CA may also sign for strangers: \
+                      name the cluster's own CA in --tls-peer-ca. That may be this file, if its CA signs for nothing else";
+        return Err(FileError::new(authority.path, reason));
+    }
+    Ok(of_cluster)
 }
 
 /// Peers both accept connections and open them. Returns the chain's end.

@@ -17,6 +17,7 @@ use subtle::ConstantTimeEq as _;
 
 use crate::Rights;
 use crate::file_error::{FileError, TRUSTED, read};
+use crate::login::{Login, TokenHash};
 use crate::text_file::decode_lossy;
 
 /// The beginning of each token, by which programs that search for leaked secrets can find it.
@@ -25,16 +26,14 @@ const TOKEN_RANDOM_BYTES: usize = 32;
 /// Longest name of a user, in bytes.
 const NAME_BYTES_MAX: usize = 64;
 
-type Hash = [u8; SHA256_OUTPUT_LEN];
-
 /// The users in a file.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Users(Vec<User>);
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 struct User {
     name: String,
-    hash: Hash,
+    hash: TokenHash,
     rights: Rights,
 }
 
@@ -79,8 +78,14 @@ impl Users {
         self.0.iter().map(|user| (user.name.as_str(), user.rights))
     }
 
-    /// The rights of the user with this token, and this name if one is given. It takes the same time whatever the token is.
-    pub(crate) fn rights(&self, name: Option<&[u8]>, token: &[u8]) -> Option<Rights> {
+    /// Whether the token of an earlier login still has all the rights that it gave.
+    pub(crate) fn uphold(&self, login: Login) -> bool {
+        let mut users = self.0.iter();
+        users.any(|user| user.hash == login.token_hash && user.rights.include(login.rights))
+    }
+
+    /// The login of the user with this token, and this name if one is given. It takes the same time whatever the token is.
+    pub(crate) fn log_in(&self, name: Option<&[u8]>, token: &[u8]) -> Option<Login> {
         let hash = hash(token);
         let mut rights = None;
         for user in &self.0 {
@@ -89,7 +94,10 @@ impl Users {
                 rights = Some(user.rights);
             }
         }
-        rights
+        rights.map(|rights| Login {
+            token_hash: hash,
+            rights,
+        })
     }
 }
 
@@ -139,7 +147,7 @@ pub fn new_user(name: &str, rights: Rights) -> Result<(String, String), String> 
     Ok((token, format!("{name} {hash} {rights}\n")))
 }
 
-fn hash(token: &[u8]) -> Hash {
+fn hash(token: &[u8]) -> TokenHash {
     let digest = digest(&SHA256, token);
     let mut hash = [0; SHA256_OUTPUT_LEN];
     hash.copy_from_slice(digest.as_ref());
@@ -153,7 +161,7 @@ fn hexadecimal(bytes: &[u8]) -> String {
     })
 }
 
-fn hash_of_digits(digits: &str) -> Option<Hash> {
+fn hash_of_digits(digits: &str) -> Option<TokenHash> {
     let mut hash = [0; SHA256_OUTPUT_LEN];
     if digits.len() != 2 * hash.len() || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;
@@ -167,6 +175,12 @@ fn hash_of_digits(digits: &str) -> Option<Hash> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Users {
+        fn rights(&self, name: Option<&[u8]>, token: &[u8]) -> Option<Rights> {
+            Some(self.log_in(name, token)?.rights)
+        }
+    }
 
     #[test]
     fn a_user_has_its_rights_by_its_token_alone() {

@@ -10,12 +10,13 @@ use std::{io, mem};
 use anyhow::{Context, anyhow, bail};
 use batchkv_client::{Batch, Expiry, Update, When};
 use batchkv_journal::{
-    Disk, IN_FILES, LastVersion, LogRow, MEMBER, Replay, make_new_files_private, open_for_backup,
+    Disk, ENGINE_FILES, IN_FILES, LastVersion, LogRow, MEMBER, Replay, make_new_files_private,
+    open_for_backup,
 };
 use batchkv_protocol::limits::PARTITIONS_MAX;
 use batchkv_store::{ExportCursor, Exportable as _, Lsm, LsmFiles, LsmMemory};
 
-use crate::data_dir::{self, ENGINE_FILES};
+use crate::data_dir;
 
 /// A batch is sent when its keys and values have this many bytes, or when it has this many records.
 const BATCH_BYTES: usize = 1 << 20;

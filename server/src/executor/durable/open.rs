@@ -9,8 +9,8 @@ use std::time::Instant;
 
 use batchkv_journal::notice;
 use batchkv_journal::{
-    CommitSchedule, Directory, Disk, DiskNotices, Durability, JournalFault, OpenError, Options,
-    RecoveryReport, open,
+    CommitSchedule, Directory, Disk, DiskNotices, Durability, ENGINE_FILES, JournalFault,
+    OpenError, Options, RecoveryReport, open,
 };
 use batchkv_protocol::limits::KEY_BYTES_MAX;
 use batchkv_store::memory_limit::PutReservations;
@@ -27,9 +27,6 @@ use crate::config::Config;
 use crate::executor::eviction::Eviction;
 use crate::executor::shared_map::SharedMap;
 use crate::executor::versions::Versions;
-
-/// The subdirectory of the data directory for an engine's own files.
-const ENGINE_FILES: &str = "lsm";
 
 const NOTICES: DiskNotices = DiskNotices {
     full: "the disk has no space for further writes beside a checkpoint; the server refuses them until there is space, and serves \

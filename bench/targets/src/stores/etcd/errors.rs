@@ -65,7 +65,8 @@ pub(super) fn explained(response: &Response) -> (Option<Refusal>, Fault) {
         let text = format!(
             "{text}: its quota is reached; run {COMPACTION}, or raise its --quota-backend-bytes"
         );
-        return (Some(Refusal::DiskFull), Fault::new(text));
+        // etcd also checks its quota while it applies a transaction, and then answers so after it has applied it.
+        return (None, Fault::new(text));
     }
     match REFUSALS.iter().find(|(part, ..)| reason.contains(part)) {
         Some((_, refusal, cure)) => (Some(*refusal), Fault::new(format!("{text}: {cure}"))),

@@ -1,0 +1,13 @@
+//! What a connection's peer has logged in with. A reload of the users decides by it whether the connection may stay.
+
+use crate::rights::Rights;
+
+/// The SHA-256 of a token.
+pub(crate) type TokenHash = [u8; 32];
+
+/// A token, and the rights that it gave at the time of the login.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Login {
+    pub(crate) token_hash: TokenHash,
+    pub(crate) rights: Rights,
+}
