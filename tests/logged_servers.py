@@ -88,6 +88,9 @@ class Server(NamedTuple):
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(re.search(rf"{field}:\s+(\d+)", status)[1]) >> 10
 
+    def is_stopped(self) -> bool:
+        return ") T " in Path(f"/proc/{self.process.pid}/stat").read_text()
+
     def kill(self) -> None:
         self.process.kill()
         self.process.wait()

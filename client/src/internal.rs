@@ -15,7 +15,7 @@ pub use crate::wire::{operation_kind, pipelined_request, session};
 /// Sends groups of operations to a cluster.
 pub mod cluster {
     pub use crate::cluster::{
-        GroupSender, PartitionGroup, client_session, group_sender, partition_group, retry_policy,
-        waves,
+        GroupSender, PartitionGroup, client_session, group_sender, partition_group, remote_caller,
+        retry_policy, waves,
     };
 }

@@ -5,7 +5,8 @@ use crate::api::batch::Batch;
 use crate::api::operation_queues::OperationQueues;
 use crate::api::options::Options;
 use crate::cluster::group_sender::CONNECTIONS_PER_INDEX;
-use crate::cluster::{Caller, ExactlyOnce, Retries};
+use crate::cluster::remote_caller::RemoteCaller;
+use crate::cluster::{ExactlyOnce, Retries};
 use crate::error::{ConnectError, ConnectionError};
 use crate::net::connect::{Greeting, greet_each, random_id};
 use crate::net::connection::FinalCounts;
@@ -160,13 +161,13 @@ impl Client {
     /// # }
     /// ```
     pub async fn execute(&self, batch: Batch) -> Answers {
-        self.shared.execute(batch, Caller::Local).await
+        self.shared.execute(batch, None).await
     }
 
     /// As [`execute`](Self::execute), for a server that forwards the batch of one of its own clients.
     #[doc(hidden)]
-    pub async fn forward(&self, batch: Batch) -> Answers {
-        self.shared.execute(batch, Caller::Remote).await
+    pub async fn forward(&self, batch: Batch, caller: Arc<dyn RemoteCaller>) -> Answers {
+        self.shared.execute(batch, Some(caller)).await
     }
 
     /// Number of groups that the client has resent so far. It resends only in a cluster.
@@ -202,13 +203,17 @@ impl Client {
 
 impl ClientShared {
     /// See [`Client::execute`].
-    pub(crate) async fn execute(&self, batch: Batch, caller: Caller) -> Answers {
+    pub(crate) async fn execute(
+        &self,
+        batch: Batch,
+        remote_caller: Option<Arc<dyn RemoteCaller>>,
+    ) -> Answers {
         match &self.path {
             SendPath::ExactlyOnce(_) if batch.has_scans() => {
                 Answers::refused(batch.len(), Refusal::NoScans)
             }
             SendPath::AtMostOnce(path) => path.execute(batch.versions_as_updates()).await,
-            SendPath::ExactlyOnce(path) => path.execute(batch, caller).await,
+            SendPath::ExactlyOnce(path) => path.execute(batch, remote_caller).await,
         }
     }
 

@@ -10,7 +10,6 @@ use crate::api::client::{Client, ClientShared};
 use crate::api::operation_error::{OperationError, ServerFailures};
 use crate::api::operation_queue::{Admission, BatchSender, LoneOperation, PendingOperation};
 use crate::api::operation_queues::Kind;
-use crate::cluster::Caller;
 use crate::error::{ConnectionError, Loss};
 use batchkv_protocol::Refusal;
 use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
@@ -288,7 +287,7 @@ impl OperationFuture {
     fn alone(client: &Arc<ClientShared>, batch: Batch, lone: Option<LoneOperation>) -> Self {
         let client = Arc::clone(client);
         Self::Alone(Box::pin(async move {
-            let answers = client.execute(batch, Caller::Local).await;
+            let answers = client.execute(batch, None).await;
             drop(lone);
             answers
         }))
@@ -329,7 +328,7 @@ fn spawn(client: Arc<ClientShared>, sender: BatchSender) {
 async fn send_all(client: Arc<ClientShared>, mut sender: BatchSender) {
     let mut last_batch = None;
     while let Some((batch, promise)) = sender.next() {
-        let mut execution = pin!(client.execute(batch, Caller::Local));
+        let mut execution = pin!(client.execute(batch, None));
         let answers = match timeout(HOLD_TIME, &mut execution).await {
             Ok(answers) => answers,
             Err(_) => {

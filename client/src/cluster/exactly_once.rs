@@ -4,6 +4,7 @@ use super::execution::Execution;
 use super::group_sender::GroupSender;
 use super::group_sender::request::GroupRequest;
 use super::outbox::{Caller, filling_bytes};
+use super::remote_caller::{Consent, NOTICE_TIME, RemoteCaller};
 use super::shared_group::{PartSender, SharedGroup};
 use super::wave_sender::WaveSender;
 use super::waves::wait_time_max;
@@ -13,10 +14,11 @@ use crate::api::options::Options;
 use crate::error::ConnectionError;
 use crate::net::connection::FinalCounts;
 use crate::net::connection_pool::ConnectionPool;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The sender ends groups at their deadline, except for those that a server has but does not answer. This is how much later the
 /// batch stops waiting for those.
@@ -47,7 +49,11 @@ impl ExactlyOnce {
     }
 
     /// See [`Client::execute`](crate::Client::execute).
-    pub(crate) async fn execute(&self, batch: Batch, caller: Caller) -> Answers {
+    pub(crate) async fn execute(
+        &self,
+        batch: Batch,
+        remote_caller: Option<Arc<dyn RemoteCaller>>,
+    ) -> Answers {
         if batch.is_empty() {
             return Answers::default();
         }
@@ -56,7 +62,10 @@ impl ExactlyOnce {
         let bytes = batch.encoded_bytes_min();
         let is_small = bytes < filling_bytes(partitioning.partitions());
         let may_wait = batch.has_writes() && is_small;
-        let (execution, finished) = Execution::new(batch, partitioning);
+        let caller = remote_caller
+            .as_ref()
+            .map_or(Caller::Local, |_| Caller::Remote);
+        let (execution, finished) = Execution::new(batch, partitioning, remote_caller);
         let mut patience = deadline + PATIENCE_TIME;
         let _place;
         if may_wait {
@@ -67,8 +76,24 @@ impl ExactlyOnce {
         } else {
             self.sender.send(execution.first_parts().collect());
         }
-        wait_while_parts_end(&execution, finished, patience).await;
+        let ended = wait_while_parts_end(&execution, finished, patience);
+        match caller {
+            Caller::Local => ended.await,
+            Caller::Remote => self.wait_for_forwarded(&execution, ended).await,
+        }
         execution.answers(|partition| self.sender().no_answer(partition, deadline))
+    }
+
+    /// Aborts the connections that carry a withdrawn batch, because the kernel would deliver the batch when a cut heals.
+    async fn wait_for_forwarded(&self, execution: &Execution, ended: impl Future<Output = ()>) {
+        let mut ended = pin!(ended);
+        while timeout(NOTICE_TIME, &mut ended).await.is_err() {
+            if execution.consent() == Consent::Withdrawn {
+                self.sender()
+                    .abort_unless_answered_soon(execution.partitions());
+                return ended.await;
+            }
+        }
     }
 
     fn waves_for(&self, execution: &Execution) -> &Arc<WaveSender> {

@@ -2,6 +2,7 @@
 
 use super::batch_split::{PartitionBatch, split};
 use super::memory_need::MemoryNeed;
+use super::remote_caller::{Consent, RemoteCaller};
 use crate::api::answers::{AnswerSlot, Answers, RequestOutcomes};
 use crate::api::batch::Batch;
 use crate::error::ConnectionError;
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 pub(super) struct Execution {
     parts: Vec<PartitionBatch>,
     progress: Mutex<Progress>,
+    remote_caller: Option<Arc<dyn RemoteCaller>>,
 }
 
 #[derive(Debug)]
@@ -44,6 +46,7 @@ impl Execution {
     pub(super) fn new(
         batch: Batch,
         partitioning: Partitioning,
+        remote_caller: Option<Arc<dyn RemoteCaller>>,
     ) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (finished, is_finished) = oneshot::channel();
         let (parts, slots) = split(&batch, partitioning);
@@ -54,7 +57,11 @@ impl Execution {
             last_end: Instant::now(),
             finished: Some(finished),
         });
-        let execution = Self { parts, progress };
+        let execution = Self {
+            parts,
+            progress,
+            remote_caller,
+        };
         (Arc::new(execution), is_finished)
     }
 
@@ -71,6 +78,11 @@ impl Execution {
     /// The partition of each part.
     pub(super) fn partitions(&self) -> impl Iterator<Item = u32> {
         self.parts.iter().map(|part| part.group_kind().partition)
+    }
+
+    pub(super) fn consent(&self) -> Consent {
+        let caller = self.remote_caller.as_ref();
+        caller.map_or(Consent::Given, |caller| caller.consent())
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -138,6 +150,10 @@ impl DuePart {
             self.remainder = Some(Box::new((remainder, reason)));
         }
         is_left
+    }
+
+    pub(super) fn consent(&self) -> Consent {
+        self.execution.consent()
     }
 
     /// Whether the caller still waits for the answers.

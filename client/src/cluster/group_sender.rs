@@ -10,6 +10,7 @@
 //! 2. A group has its deadline from the moment that it could be sent first: as long as it waits behind other groups that the
 //!    cluster answers, the deadline moves.
 //! 3. A leader that has lost its partition, and does not say so, loses its connection: then its groups go to the next leader.
+//! 4. A group with a withdrawn batch ends as it would at its deadline.
 
 pub(super) mod request;
 
@@ -17,6 +18,7 @@ use self::request::{GroupRequest, InFlightGroup, RequestKind, SessionOpening};
 use super::Retries;
 use super::partition_group::{PartitionGroup, Sending};
 use super::partition_session::{NoNumber, PartitionSession};
+use super::remote_caller::{Consent, NOTICE_TIME};
 use super::retry_policy::{RetryDecision, RetryPolicy};
 use crate::api::options::Reads;
 use crate::backoff::Backoff;
@@ -26,7 +28,7 @@ use crate::net::connection_pool::ConnectionPool;
 use crate::routing::routing_table::RoutingTable;
 use batchkv_protocol::partition_map::Ownership;
 use batchkv_protocol::{Ack, Answer, GroupOptions, Refusal, Sequence};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -249,8 +251,10 @@ impl<G: PartitionGroup> GroupSender<G> {
 
     /// Sends a group now, or as soon as that is possible, until it is settled or its deadline has passed.
     pub fn send(self: &Arc<Self>, group: G) {
-        let group = InFlightGroup::new(Arc::clone(self), group);
-        if let Err((group, _)) = self.try_send(Box::new(group)) {
+        let group = Box::new(InFlightGroup::new(Arc::clone(self), group));
+        if group.group.consent() != Consent::Given {
+            self.deliver_later(group);
+        } else if let Err((group, _)) = self.try_send(group) {
             self.deliver_later(group);
         }
     }
@@ -376,6 +380,17 @@ impl<G: PartitionGroup> GroupSender<G> {
         lock(&self.in_flight).groups.remove(&number);
     }
 
+    /// Shortens the time for the answers to the groups of these partitions that are in flight.
+    pub(super) fn abort_unless_answered_soon(&self, partitions: impl Iterator<Item = u32>) {
+        let partitions: BTreeSet<u32> = partitions.collect();
+        let limit = Instant::now() + CHECK_TIME;
+        for group in lock(&self.in_flight).groups.values_mut() {
+            if partitions.contains(&group.partition) {
+                group.limit = group.limit.min(limit);
+            }
+        }
+    }
+
     /// Aborts connections with overdue answers, so that their groups are sent again. Returns whether groups are in flight.
     fn abort_overdue(&self) -> bool {
         let (now, mut table) = (Instant::now(), lock(&self.in_flight));
@@ -397,7 +412,11 @@ impl<G: PartitionGroup> GroupSender<G> {
             return group.give_up();
         }
         loop {
-            if !group.was_sent && !group.group.is_wanted() {
+            if group.group.consent() == Consent::Uncertain {
+                sleep(NOTICE_TIME).await;
+            }
+            let is_unwanted = !group.was_sent && !group.group.is_wanted();
+            if is_unwanted || group.group.consent() == Consent::Withdrawn {
                 return group.give_up();
             }
             let settled = self.settled.load(Ordering::Relaxed);

@@ -5,6 +5,7 @@
 //!             -> batches with writes gather in a wave                        wave_sender, outbox, waves, partition_silence
 //!             -> the parts of a wave share groups                            shared_group
 //!             -> GroupSender: sends a PartitionGroup until it is settled     group_sender, partition_group
+//!                  -> a forwarded batch may have been withdrawn              remote_caller
 //!                  -> number in the partition's client session               partition_session, client_session
 //!                  -> request over a connection                              group_sender::request
 //!                  <- what an answer means: settled, or sent again           retry_policy
@@ -23,6 +24,7 @@ mod outbox;
 pub mod partition_group;
 mod partition_session;
 mod partition_silence;
+pub mod remote_caller;
 pub mod retry_policy;
 mod shared_group;
 mod wave_sender;
@@ -30,7 +32,6 @@ pub mod waves;
 
 pub(crate) use exactly_once::ExactlyOnce;
 pub use group_sender::GroupSender;
-pub(crate) use outbox::Caller;
 pub use partition_group::PartitionGroup;
 
 /// What a client did to get its answers, over its whole life.

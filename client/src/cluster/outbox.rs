@@ -19,7 +19,7 @@ const TIMER_STEP: Duration = Duration::from_millis(1);
 
 /// Where the caller of a batch is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Caller {
+pub(super) enum Caller {
     /// In this process: it sends its next batch as soon as it has the answers.
     Local,
     /// A client of the server that forwards the batch: its next batch needs a round trip.

@@ -1,5 +1,6 @@
 //! What a [`GroupSender`](super::GroupSender) sends: a group of operations on one partition, and what it needs.
 
+use super::remote_caller::Consent;
 use crate::api::options::Reads;
 use crate::wire::pipelined_request::PipelinedRequest;
 use batchkv_protocol::{Ack, Answer};
@@ -34,6 +35,11 @@ pub trait PartitionGroup: PipelinedRequest + Sized {
     /// Whether anybody waits for the answers. If nobody does, a group that has not been sent is not sent.
     fn is_wanted(&self) -> bool {
         true
+    }
+
+    /// Whether the group may be sent or resent now.
+    fn consent(&self) -> Consent {
+        Consent::Given
     }
 }
 

@@ -10,6 +10,7 @@ use super::group_sender::{GroupSender, SenderTask};
 use super::memory_need::MemoryNeed;
 use super::partition_group::{GroupRequirements, PartitionGroup};
 use super::partition_silence::PartitionSilence;
+use super::remote_caller::Consent;
 use crate::api::answers::RequestOutcomes;
 use crate::api::options::{Options, Reads};
 use crate::net::connection_pool::ConnectionPool;
@@ -212,6 +213,11 @@ impl PartitionGroup for SharedGroup {
     fn is_wanted(&self) -> bool {
         self.parts.iter().any(|part| part.due.is_wanted())
     }
+
+    fn consent(&self) -> Consent {
+        let consents = self.parts.iter().map(|part| part.due.consent());
+        consents.fold(Consent::Given, Ord::max)
+    }
 }
 
 impl PipelinedRequest for SharedGroup {
@@ -278,7 +284,13 @@ impl PipelinedRequest for SharedGroup {
         if self.capacity_refusals == self.operations() && !self.kind.only_reads {
             return self.resend_remainders();
         }
+        // If a withdrawal has ended a group that certainly had no effect, the other parts are sent again without it.
+        let is_regrouped = outcome.as_ref().is_err_and(|lost| lost.sent == 0)
+            && self.consent() == Consent::Withdrawn;
         let end = |mut part: GroupPart| {
+            if is_regrouped && part.due.consent() != Consent::Withdrawn && part.due.is_wanted() {
+                return Some(part.due);
+            }
             let Range { start, end } = part.range;
             if let Err(lost) = &outcome
                 && lost.answered < end

@@ -265,6 +265,9 @@ impl<X: PipelinedRequest> IoTask<X> {
     }
 
     fn lose(&mut self, loss: Loss) {
+        if matches!(loss, Loss::Abandoned | Loss::Silent(_)) {
+            self.stream.discard_at_close();
+        }
         let cause = self.shared.error(loss);
         let mut state = self.shared.state();
         publish(&mut state, &self.session, self.traffic);

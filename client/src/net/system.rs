@@ -24,6 +24,11 @@ pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     socket.set_send_buffer_size(limits::SOCKET_SEND_BYTES)
 }
 
+/// Makes the socket's close a reset. The kernel then discards the undelivered bytes, and does not retransmit them later.
+pub(crate) fn discard_at_close(stream: &TcpStream) -> io::Result<()> {
+    stream.set_zero_linger()
+}
+
 /// A random 64-bit number.
 pub(crate) fn random_word() -> u64 {
     RandomState::new().hash_one("client")

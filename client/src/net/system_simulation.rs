@@ -13,3 +13,7 @@ pub(crate) async fn lookup(host: &str) -> io::Result<Vec<SocketAddr>> {
 pub(crate) fn prepare(_: &TcpStream) -> io::Result<()> {
     Ok(())
 }
+
+pub(crate) fn discard_at_close(_: &TcpStream) -> io::Result<()> {
+    Ok(())
+}

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use batchkv_security::SecureStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::net::system::TcpStream;
+use crate::net::system::{self, TcpStream};
 
 pub(crate) enum Transport {
     Socket(SecureStream<TcpStream>),
@@ -23,6 +23,13 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 impl Transport {
     pub(crate) fn pipe(pipe: impl ByteStream + 'static) -> Self {
         Self::Pipe(Mutex::new(Box::new(pipe)))
+    }
+
+    /// Keeps undelivered requests from arriving late, after their callers have moved on.
+    pub(crate) fn discard_at_close(&self) {
+        if let Self::Socket(stream) = self {
+            let _failed_socket_sends_nothing = system::discard_at_close(stream.socket());
+        }
     }
 }
 

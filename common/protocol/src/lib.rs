@@ -37,6 +37,7 @@ pub mod frame;
 pub mod group_options;
 pub mod health;
 pub mod hello;
+pub mod interruptions;
 pub mod join;
 pub mod key;
 pub mod key_placement;

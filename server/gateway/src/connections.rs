@@ -19,7 +19,7 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::graceful::GracefulConnection;
 use socket2::SockRef;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -27,6 +27,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_health::server::HealthReporter;
 
+use crate::departure::{Departure, DepartureTest};
 use crate::fault::{Fault, FaultKind};
 use crate::grpc::{Services, end_health, report_health};
 use crate::http;
@@ -114,7 +115,7 @@ impl Gateway {
         })
     }
 
-    /// Serves a connection until it ends, and reports each read to `meter`.
+    /// Serves a connection until it ends, and reports each read to `meter`. Only a member has a `departure_test`.
     pub fn serve(
         self: Arc<Self>,
         protocol: Protocol,
@@ -122,6 +123,7 @@ impl Gateway {
         peer: PeerAccess,
         share: MemoryShare,
         meter: ReadMeter,
+        departure_test: Option<DepartureTest>,
     ) -> SendFuture<'static, ()> {
         let stopping = self.stopping.subscribe();
         if *stopping.borrow() {
@@ -130,14 +132,16 @@ impl Gateway {
         // The kernel closes a connection whose peer has read nothing for this long. The call fails only for a closed socket.
         let _ = SockRef::from(stream.socket()).set_tcp_user_timeout(Some(self.idle_timeout));
         let reservations = self.store.backend.reservation_factory();
+        let memory = ConnectionMemory::new(share, reservations);
+        let stream = MeteredStream::new(stream, meter, memory.sent_bytes.clone());
+        let departure_test = departure_test.filter(|_| protocol == Protocol::Http);
         let connection = Arc::new(Connection {
             peer,
             gateway: self,
-            memory: ConnectionMemory::new(share, reservations),
+            memory: memory.clone(),
+            departure: departure_test.map(|test| Departure::new(test, stream.stream.clone())),
             requests: AtomicU64::new(0),
         });
-        let stream = MeteredStream::new(stream, meter, connection.memory.sent_bytes.clone());
-        let memory = connection.memory.clone();
         let store = connection.gateway.store.clone();
         let served: SendFuture<'static, ()> = match protocol {
             Protocol::Http => Box::pin(connection.serve_http(stream, stopping)),
@@ -219,7 +223,7 @@ async fn finish(
 }
 
 /// Discards input until the peer closes. Closing with unread input would reset the connection and destroy the last response.
-async fn linger(mut stream: Stream) -> io::Result<u64> {
+async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<u64> {
     stream.shutdown().await?;
     tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
 }
@@ -228,6 +232,8 @@ struct Connection {
     peer: PeerAccess,
     gateway: Arc<Gateway>,
     memory: Arc<ConnectionMemory>,
+    /// Only HTTP connections of a member have one.
+    departure: Option<Departure>,
     /// Number of requests so far.
     requests: AtomicU64,
 }
@@ -249,7 +255,7 @@ impl Connection {
             .serve_connection(TokioIo::new(stream), service);
         finish(Pin::new(&mut served), pending(), &mut stopping).await;
         tokio::select! {
-            _ = timeout(LINGER_TIME, linger(served.into_parts().io.into_inner().stream)) => {}
+            _ = timeout(LINGER_TIME, linger(served.into_parts().io.into_inner())) => {}
             _ = stopping.wait_for(|stop| *stop) => {}
         }
     }
@@ -315,7 +321,16 @@ impl Connection {
         let request = request.map(|incoming| self.body(incoming, false, &memory));
         let response = http::respond(request, &self.gateway.store);
         let response = RESERVATION.scope(memory.reservation.clone(), response);
-        let (head, data) = RIGHTS.scope(rights, response).await.into_parts();
+        let response = RIGHTS.scope(rights, response);
+        let response = match &self.departure {
+            Some(departure) if is_write => tokio::select! {
+                biased;
+                fault = departure.noticed() => http::fault_response(&fault, &Body::empty()),
+                response = response => response,
+            },
+            _ => response.await,
+        };
+        let (head, data) = response.into_parts();
         let response = match self
             .memory
             .count_until_sent(data, memory.reservation.clone())

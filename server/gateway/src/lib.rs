@@ -13,6 +13,7 @@
 #![forbid(unsafe_code)]
 
 mod connections;
+mod departure;
 mod fault;
 mod grpc;
 mod http;
@@ -24,6 +25,7 @@ mod rights;
 mod store;
 
 pub use connections::{Gateway, Protocol, refuse};
+pub use departure::DepartureTest;
 pub use memory::SHORT_BYTES_MAX;
 pub use metered_stream::ReadMeter;
 pub use store::{Backend, RequestReservation, RequestReservationFactory};

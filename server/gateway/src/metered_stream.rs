@@ -4,8 +4,8 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,8 +23,18 @@ const JOINED_BYTES_MAX: usize = 32 << 10;
 /// Gets a connection's socket and the bytes of each read, just before the next read. After 2 s without input it gets 0 bytes.
 pub type ReadMeter = Box<dyn FnMut(&TcpStream, usize) + Send>;
 
+/// A stream that hyper shares with a [`Departure`](crate::departure::Departure). One task uses both, so the lock is always free.
+#[derive(Clone)]
+pub(crate) struct SharedStream(Arc<Mutex<SecureStream<TcpStream>>>);
+
+impl SharedStream {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, SecureStream<TcpStream>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 pub(crate) struct MeteredStream {
-    pub(crate) stream: SecureStream<TcpStream>,
+    pub(crate) stream: SharedStream,
     meter: ReadMeter,
     sent_bytes: Arc<AtomicU64>,
     /// Until the meter has got them.
@@ -41,7 +51,7 @@ impl MeteredStream {
         sent_bytes: Arc<AtomicU64>,
     ) -> Self {
         Self {
-            stream,
+            stream: SharedStream(Arc::new(Mutex::new(stream))),
             meter,
             sent_bytes,
             last_read_bytes: None,
@@ -66,12 +76,12 @@ impl AsyncRead for MeteredStream {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if let Some(bytes) = this.last_read_bytes.take() {
-            (this.meter)(this.stream.socket(), bytes);
+            (this.meter)(this.stream.lock().socket(), bytes);
         }
         let mut piece = ReadBuf::new(
             read_buffer.initialize_unfilled_to(read_buffer.remaining().min(READ_BYTES_MAX)),
         );
-        let read = Pin::new(&mut this.stream).poll_read(context, &mut piece);
+        let read = Pin::new(&mut *this.stream.lock()).poll_read(context, &mut piece);
         let bytes = piece.filled().len();
         read_buffer.advance(bytes);
         if read.is_ready() {
@@ -80,7 +90,7 @@ impl AsyncRead for MeteredStream {
             && quiet.as_mut().poll(context).is_ready()
         {
             this.quiet = None;
-            (this.meter)(this.stream.socket(), 0);
+            (this.meter)(this.stream.lock().socket(), 0);
         }
         read
     }
@@ -88,11 +98,11 @@ impl AsyncRead for MeteredStream {
 
 impl AsyncWrite for MeteredStream {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        let written = Pin::new(&mut *self.stream.lock()).poll_write(context, bytes);
         if let Poll::Ready(Ok(bytes)) = written {
             self.sent_bytes.fetch_add(bytes as u64, Relaxed);
         }
@@ -116,12 +126,12 @@ impl AsyncWrite for MeteredStream {
         self.poll_write(context, &joined)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.stream.lock()).poll_flush(context)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *self.stream.lock()).poll_shutdown(context)
     }
 }
 

@@ -2,16 +2,19 @@
 //!
 //! That client gathers the writes of all connections in its waves, so that they share rounds of consensus.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use batchkv_client::error::Loss;
 use batchkv_client::{Answers, Batch, Client, ConnectionError, Options, Outcome};
 use batchkv_protocol::Refusal;
+use batchkv_protocol::interruptions::Interruptions;
 use batchkv_security::AccessControl;
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 
+use super::caller::Caller;
 #[cfg(feature = "cluster")]
 use super::record_count::{count, retry};
 use super::value_budget::{AwaitedValues, BatchPart, ValueBudget};
@@ -29,10 +32,16 @@ pub(super) struct Forwarder {
     runtime: Handle,
     pub(super) values: ValueBudget,
     hints: Semaphore,
+    interruptions: Arc<Interruptions>,
 }
 
 impl Forwarder {
-    pub(super) fn start(address: String, access: AccessControl, values: ValueBudget) -> Arc<Self> {
+    pub(super) fn start(
+        address: String,
+        access: AccessControl,
+        values: ValueBudget,
+        interruptions: Arc<Interruptions>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             address,
             access,
@@ -40,7 +49,14 @@ impl Forwarder {
             runtime: Handle::current(),
             values,
             hints: Semaphore::new(HINTS_MAX),
+            interruptions,
         })
+    }
+
+    /// A caller that waits for a batch from now on, until it drops `presence`.
+    pub(super) fn caller(&self, presence: &Arc<impl Any + Send + Sync>) -> Arc<Caller> {
+        let presence = Arc::downgrade(presence);
+        Caller::new(presence, Arc::clone(&self.interruptions))
     }
 
     /// The answers to a batch in which `count` operations return values.
@@ -49,28 +65,30 @@ impl Forwarder {
             count,
             bytes_each: 0,
         };
-        self.execute_awaiting(values, batch, || true).await
+        let presence = Arc::new(());
+        self.execute_awaiting(values, batch, self.caller(&presence))
+            .await
     }
 
-    /// At each timeout, a batch that waits for memory is refused if `is_awaited` returns `false`.
+    /// At each timeout, a batch that waits for memory is refused if its caller has left.
     pub(super) async fn execute_awaiting(
         self: &Arc<Self>,
         values: AwaitedValues,
         batch: Batch,
-        is_awaited: impl Fn() -> bool + Clone + Send + Sync + 'static,
+        caller: Arc<Caller>,
     ) -> Answers {
         if batch.is_empty() {
             return Answers::default();
         }
         if let Some(_permits) = self.values.try_common(values) {
-            return self.send(batch).await;
+            return self.send(batch, caller).await;
         }
         let mut parts = JoinSet::new();
         for (partition, BatchPart { indexes, batch }) in self.values.split(batch) {
             let forwarder = Arc::clone(self);
-            let is_awaited = is_awaited.clone();
+            let caller = Arc::clone(&caller);
             parts.spawn(async move {
-                let answers = forwarder.send_part(partition, batch, values.bytes_each, is_awaited);
+                let answers = forwarder.send_part(partition, batch, values.bytes_each, caller);
                 (indexes, answers.await)
             });
         }
@@ -82,15 +100,15 @@ impl Forwarder {
         partition: u32,
         batch: Batch,
         bytes_each: usize,
-        is_awaited: impl Fn() -> bool,
+        caller: Arc<Caller>,
     ) -> Answers {
         let permits = self
             .values
-            .of_partition(partition, &batch, bytes_each, is_awaited);
+            .of_partition(partition, &batch, bytes_each, || caller.is_waiting());
         let Some(_permits) = permits.await else {
             return Answers::refused(batch.len(), Refusal::Busy);
         };
-        let answers = self.send(batch).await;
+        let answers = self.send(batch, caller).await;
         let is_answered = match answers.get(0) {
             Some(Outcome::Refused(reason)) => !reason.passes(),
             Some(Outcome::WrongOwner(_) | Outcome::Unknown | Outcome::NotSent) | None => false,
@@ -102,13 +120,13 @@ impl Forwarder {
         answers
     }
 
-    async fn send(&self, batch: Batch) -> Answers {
+    async fn send(&self, batch: Batch, caller: Arc<Caller>) -> Answers {
         let operations = batch.len();
         let client = match self.client().await {
             Ok(client) => client,
             Err(cause) => return Answers::not_sent(operations, Arc::new(cause)),
         };
-        Box::pin(client.forward(batch)).await
+        Box::pin(client.forward(batch, caller)).await
     }
 
     /// Sends reads whose answers nobody needs, unless many are in flight.

@@ -10,6 +10,7 @@
 //! Neither shows which kind of server this is.
 
 pub(crate) mod batch_executor;
+mod caller;
 mod forwarder;
 mod length_estimate;
 mod own_records;
@@ -143,8 +144,8 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
         let values = ValueBudget::new(partitioning, buffer_bytes_max);
         Arc::new(Self {
             forwarder: executor
-                .is_member()
-                .then(|| Forwarder::start(address, access, values)),
+                .member()
+                .map(|member| Forwarder::start(address, access, values, member.interruptions())),
             executor,
             partitioning,
             census: Census::default(),

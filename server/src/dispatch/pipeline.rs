@@ -1,6 +1,6 @@
 //! The operations of one connection, which are answered in their order.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use batchkv_client::{Answers, Batch};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
@@ -366,17 +366,17 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
         } = request;
         let dispatcher = Arc::clone(&self.dispatcher);
         let inbox = Arc::downgrade(&self.inbox);
+        // A cancelled call of HTTP or gRPC drops its pipeline. A Redis connection keeps it, and counts against the connection limit.
+        let caller = dispatcher.forwarder().caller(&self.inbox);
         tokio::spawn(async move {
-            // A cancelled call of HTTP or gRPC drops its pipeline. A Redis connection keeps it, and counts against the connection limit.
-            let caller = Weak::clone(&inbox);
-            let is_awaited = move || caller.strong_count() > 0;
             // The connection may have been closed for the memory of this batch.
-            if !is_awaited() {
+            if !caller.is_waiting() {
                 return;
             }
             let forwarder = dispatcher.forwarder();
             let confirmed = async { Some(dispatcher.executor.confirm(partitions?).await) };
-            let (answers, replicas) = tokio::join!(biased; forwarder.execute_awaiting(values, batch, is_awaited), confirmed);
+            let (answers, replicas) =
+                tokio::join!(biased; forwarder.execute_awaiting(values, batch, caller), confirmed);
             let Some(inbox) = inbox.upgrade() else {
                 return;
             };

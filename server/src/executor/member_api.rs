@@ -1,6 +1,9 @@
 //! The cluster as a member's Redis port shows it to applications and to monitoring.
 
+use std::sync::Arc;
+
 use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
+use batchkv_protocol::interruptions::Interruptions;
 use batchkv_store::Keyspace;
 use tokio::sync::watch;
 
@@ -11,6 +14,9 @@ use super::confirmed_replicas::ConfirmedReplicas;
 pub trait MemberApi: Send + Sync {
     /// Which members applications should use.
     fn availability(&self) -> watch::Receiver<AvailabilityView>;
+
+    /// When this member last stood still or was isolated.
+    fn interruptions(&self) -> Arc<Interruptions>;
 
     /// Tells the other members this one's Redis port.
     fn announce_redis(&self, addresses: RedisAddresses);

@@ -16,6 +16,7 @@
 //! peer disconnects, the connection abandons its pending groups. If the server stops, the connection waits for them.
 
 mod delayed_responses;
+mod departure;
 mod linger;
 pub(crate) mod protocol;
 mod read_ahead;
@@ -30,6 +31,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use batchkv_protocol::interruptions::Interruptions;
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Counters, SendBuffer};
 use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, PeerAccess, SecureStream};
@@ -45,6 +47,7 @@ use crate::budget::socket_buffer::SocketBuffer;
 use crate::budget::{ANSWER_BUFFER_BYTES_MAX, Budget, Charge};
 use crate::executor::commit_wait::{CommitWait, LogPosition};
 use crate::native::session::{ChunkBuffer, Progress, ServerIdentity};
+use crate::net::departure_check::DepartureCheck;
 use crate::net::dyn_executor::DynExecutor;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
 use protocol::Protocol;
@@ -65,6 +68,8 @@ pub(crate) struct ThreadContext<X: ?Sized> {
     pub(crate) executor: Arc<X>,
     #[cfg(feature = "dispatch")]
     pub(crate) dispatcher: Arc<crate::dispatch::Dispatcher<X>>,
+    /// `None` unless this server is a member of a cluster.
+    pub(crate) interruptions: Option<Arc<Interruptions>>,
     pub(crate) identity: Arc<ServerIdentity>,
     pub(crate) stats: Arc<Stats>,
     pub(crate) thread: usize,
@@ -106,6 +111,8 @@ enum ConnectionEnd {
     Stalled,
     /// The peer's user has lost rights. It gets no reason, because an answer may be written only in part.
     Revoked,
+    /// The peer has [departed](super::departure_check). The error is in the output.
+    Departed,
 }
 
 impl From<io::Error> for ConnectionEnd {
@@ -149,6 +156,7 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     frame_since: Option<Instant>,
     /// The time of the last read, or the later time when the connection last freed its buffers.
     quiet_since: Instant,
+    departure_check: Option<DepartureCheck>,
 }
 
 /// Serves one connection until it ends. A connection that ends with answers unsent or a frame unfinished counts as
@@ -201,6 +209,7 @@ pub(crate) async fn serve<X: DynExecutor + ?Sized, P: Protocol<X>>(
                 return;
             }
         }
+        ConnectionEnd::Departed => connection = connection.without_requests(),
         ConnectionEnd::ClosedWithReason(_) | ConnectionEnd::Shutdown => {}
         ConnectionEnd::Stalled => return context.stats.closed(CloseReason::Exhausted),
         ConnectionEnd::Revoked => return context.stats.closed(CloseReason::NotAllowed),
@@ -251,6 +260,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             bytes_sent: 0,
             frame_since: Some(now),
             quiet_since: now,
+            departure_check: context.interruptions.clone().map(DepartureCheck::new),
         }
     }
 
@@ -290,6 +300,9 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
 
     async fn converse(&mut self) -> ConnectionEnd {
         loop {
+            if self.has_departed() {
+                return self.drop_requests();
+            }
             let progress = self.answer();
             self.publish_counters();
             if !self.update_charge() {
@@ -307,10 +320,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
                 }
                 Progress::Failed => return ConnectionEnd::ClosedWithReason(CloseReason::Broken),
                 Progress::More => self.flush().await,
-                Progress::Waiting if P::IS_PIPELINED => {
-                    self.session.completed().await;
-                    Ok(())
-                }
+                Progress::Waiting if P::IS_PIPELINED => self.await_session().await,
                 Progress::Waiting => self.await_completions().await,
                 Progress::Idle => self.receive(std::future::pending()).await,
             };

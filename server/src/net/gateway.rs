@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
 use batchkv_gateway::{
-    Backend, Gateway, Protocol, ReadMeter, RequestReservation, RequestReservationFactory, refuse,
+    Backend, DepartureTest, Gateway, Protocol, ReadMeter, RequestReservation,
+    RequestReservationFactory, refuse,
 };
 use batchkv_protocol::{Partitioning, Refusal};
 
@@ -19,6 +20,7 @@ use crate::dispatch::Store;
 use crate::executor::SendFuture;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::connection::ThreadContext;
+use crate::net::departure_check::DepartureCheck;
 use crate::net::listeners::ProtocolKind;
 use crate::observer::Observer;
 use crate::stats::CloseReason;
@@ -172,5 +174,14 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
     let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());
     let meter: ReadMeter = Box::new(move |socket, bytes| buffer.received(socket, bytes));
     let gateway = context.gateway.clone();
-    gateway.serve(protocol, stream, peer, share, meter).await;
+    let has_departed = context
+        .interruptions
+        .clone()
+        .map(|interruptions| -> DepartureTest {
+            let mut check = DepartureCheck::new(interruptions);
+            Box::new(move |socket| check.has_departed(socket))
+        });
+    gateway
+        .serve(protocol, stream, peer, share, meter, has_departed)
+        .await;
 }

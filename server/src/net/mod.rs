@@ -3,6 +3,7 @@
 pub(crate) mod accept;
 pub(crate) mod admission;
 pub(crate) mod connection;
+mod departure_check;
 pub(crate) mod dyn_executor;
 #[cfg(feature = "gateway")]
 pub(crate) mod gateway;

@@ -148,6 +148,10 @@ impl QueuedJob {
         record: &mut BufferedRecord,
         slice: &mut TimeSlice,
     ) -> Option<Self> {
+        // A member has aborted the job's task, because its client has departed.
+        if self.end.is_closed() {
+            return None;
+        }
         let before = record.clone();
         if self.run(record, slice).await {
             return Some(self);

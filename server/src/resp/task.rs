@@ -5,10 +5,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use batchkv_protocol::interruptions::Interruptions;
 use tokio::sync::{Notify, oneshot};
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::replies::{Error, Replies};
+use crate::executor::member_api::MemberApi;
 
 /// Lets long work give way to the thread's other connections.
 pub(super) struct TimeSlice(Instant);
@@ -27,15 +30,12 @@ impl TimeSlice {
 }
 
 /// Runs `work` until it waits, and spawns the rest. So it ends even if its connection stalls or closes.
-pub(super) fn start(work: impl Future<Output = ()> + Send + 'static) {
+pub(super) fn start(work: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
     let mut work: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(work);
-    if work
-        .as_mut()
-        .poll(&mut Context::from_waker(Waker::noop()))
+    let polled = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    polled
         .is_pending()
-    {
-        tokio::spawn(work);
-    }
+        .then(|| tokio::spawn(work).abort_handle())
 }
 
 /// Replies that come later.
@@ -45,6 +45,26 @@ pub(super) struct Task {
     memory_request: Mutex<Option<MemoryRequest>>,
     /// Signals the replies, or a request for memory.
     pub(super) changed: Notify,
+    /// Set on a member, for work that had to wait.
+    withdrawal: OnceLock<Withdrawal>,
+}
+
+/// Aborts the work when its connection ends, if the member was [interrupted](batchkv_protocol::interruptions) since it began.
+struct Withdrawal {
+    work: AbortHandle,
+    began: Instant,
+    interruptions: Arc<Interruptions>,
+}
+
+impl Drop for Withdrawal {
+    fn drop(&mut self) {
+        if self
+            .interruptions
+            .has_any(self.began.into_std(), Instant::now().into_std())
+        {
+            self.work.abort();
+        }
+    }
 }
 
 /// The work waits for its memory until this is dropped.
@@ -57,14 +77,17 @@ struct MemoryRequest {
 pub(super) struct TaskHandle(Weak<Task>);
 
 impl Task {
-    pub(super) fn start<W>(work: impl FnOnce(TaskHandle) -> W) -> Arc<Self>
+    pub(super) fn start<W>(
+        member: Option<&dyn MemberApi>,
+        work: impl FnOnce(TaskHandle) -> W,
+    ) -> Arc<Self>
     where
         W: Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
     {
         let task = Arc::new(Self::default());
         let running = Arc::downgrade(&task);
         let work = work(TaskHandle(running.clone()));
-        start(async move {
+        let spawned = start(async move {
             let replies = work
                 .await
                 .unwrap_or_else(|error| Replies::collect(false, |_| Err(error)));
@@ -73,6 +96,13 @@ impl Task {
                 task.changed.notify_one();
             }
         });
+        if let (Some(work), Some(member)) = (spawned, member) {
+            task.withdrawal.get_or_init(|| Withdrawal {
+                work,
+                began: Instant::now(),
+                interruptions: member.interruptions(),
+            });
+        }
         task
     }
 
@@ -113,7 +143,7 @@ mod tests {
     #[tokio::test]
     async fn work_that_waits_for_memory_goes_on_when_its_connection_closes() {
         let (end, mut ended) = oneshot::channel();
-        let task = Task::start(|task| async move {
+        let task = Task::start(None, |task| async move {
             task.wait_for_memory(1000).await;
             end.send(()).unwrap();
             Ok(Vec::new())

@@ -157,6 +157,7 @@ pub async fn serve_with<X: Executor>(
         executor: executor.clone(),
         #[cfg(feature = "dispatch")]
         dispatcher: dispatcher.clone(),
+        interruptions: executor.member().map(|member| member.interruptions()),
         identity: identity.clone(),
         stats: stats.clone(),
         thread,

@@ -116,6 +116,10 @@ pub(super) struct AvailabilityTracker {
 }
 
 impl AvailabilityTracker {
+    pub(super) fn is_isolated(&self) -> bool {
+        self.isolated_since.is_some()
+    }
+
     /// Updates the view at the member's monotonic time `now`.
     pub(super) fn update(&mut self, contacts: &Contacts<'_>, now: Duration) {
         let before = self.view.own;

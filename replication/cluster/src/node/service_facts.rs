@@ -1,10 +1,11 @@
 //! The facts that a member and its Redis port exchange.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
+use batchkv_protocol::interruptions::Interruptions;
 use batchkv_store::Keyspace;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -21,6 +22,7 @@ const CONTACT_TIME_MAX: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct ServiceFacts {
     pub(super) view: watch::Sender<AvailabilityView>,
+    pub(super) interruptions: Arc<Interruptions>,
     pub(super) totals: Mutex<ClusterTotals>,
     pub(super) disk_shortages: Mutex<Vec<String>>,
     pub(super) waiting_snapshots: Mutex<Vec<String>>,
@@ -54,6 +56,12 @@ impl ServiceFacts {
     #[must_use]
     pub fn availability(&self) -> watch::Receiver<AvailabilityView> {
         self.view.subscribe()
+    }
+
+    /// When this member last stood still or was isolated.
+    #[must_use]
+    pub fn interruptions(&self) -> Arc<Interruptions> {
+        Arc::clone(&self.interruptions)
     }
 
     /// The latest figures.

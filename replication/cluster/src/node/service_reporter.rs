@@ -149,6 +149,10 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
             has_failover_clients: self.own.has_failover_clients,
         };
         self.availability.update(&contacts, view.now);
+        let now = tokio::time::Instant::now().into_std();
+        facts
+            .interruptions
+            .record_heartbeat(now, self.availability.is_isolated());
         let decided = &self.availability.view;
         let is_silent =
             |id: &u64| *id != view.me && peer(*id).silence.is_none_or(|it| it > SILENCE_MAX);

@@ -1,7 +1,10 @@
 //! Answers the questions of the Redis port and of `status` about the cluster.
 
+use std::sync::Arc;
+
 use batchkv_cluster::announcement::FreeMemory;
 use batchkv_protocol::availability::{AvailabilityView, RedisAddresses, Responder};
+use batchkv_protocol::interruptions::Interruptions;
 use batchkv_store::{Exportable, Keyspace, memory_limit};
 use tokio::sync::watch;
 
@@ -35,6 +38,10 @@ fn memory_shortage(id: u64, memory: FreeMemory) -> String {
 impl<E: Exportable> MemberApi for ReplicatedShared<E> {
     fn availability(&self) -> watch::Receiver<AvailabilityView> {
         self.service.availability()
+    }
+
+    fn interruptions(&self) -> Arc<Interruptions> {
+        self.service.interruptions()
     }
 
     fn announce_redis(&self, addresses: RedisAddresses) {

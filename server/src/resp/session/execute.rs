@@ -228,7 +228,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         &mut self,
         work: impl Future<Output = Result<Vec<u8>, Error>> + Send + 'static,
     ) {
-        self.phase = Phase::Running(Task::start(|_| work));
+        self.phase = Phase::Running(Task::start(self.dispatcher.member(), |_| work));
     }
 
     /// Queues a script, or a command of a transaction.
@@ -295,7 +295,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         caller.allow_bytes((SHORT_BYTES_MAX + self.queued_bytes).min(self.answer_limit.bytes_max));
         let queues = Arc::clone(&self.server.queues);
         let store = self.store();
-        self.phase = Phase::Running(Task::start(|task| async move {
+        self.phase = Phase::Running(Task::start(self.dispatcher.member(), |task| async move {
             Ok(reply(queues.run(store, jobs, caller, task).await))
         }));
     }
