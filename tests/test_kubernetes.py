@@ -22,6 +22,7 @@ from own_machine import OwnMachine, until
 from restarts import LOAD, judge
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
+from bench.launcher.run.kubernetes import CLIENT_LABELS
 from bench.launcher.run.stateful_set import StatefulSet
 
 SET = "statefulset/batchkv"
@@ -91,6 +92,37 @@ def wait(kubernetes: Kubernetes) -> None:
     admin(kubernetes, "status", "--wait", 300)
 
 
+def size(kubernetes: Kubernetes) -> int:
+    return int(kubernetes("get", SET, "--output", "jsonpath={.spec.replicas}"))
+
+
+def upgrade_from_a_manifest_with_a_size(kubernetes: Kubernetes) -> None:
+    """Without the step of docs/upgrades.md, kubectl would remove the size that it has applied before, and leave one pod."""
+    former = kubernetes.directory / "former"
+    former.mkdir()
+    (former / "kustomization.yaml").write_text(f"resources: [{os.path.relpath(DEPLOY, former)}]\nreplicas: [{{name: batchkv, count: 3}}]\n")
+    kubernetes("apply", "--kustomize", former)
+    kubernetes(*re.search(r"kubectl (annotate .*)", (CHECKOUT / "docs/upgrades.md").read_text())[1].split())
+    generation = kubernetes("get", SET, "--output", "jsonpath={.metadata.generation}")
+    kubernetes("apply", "--kustomize", DEPLOY)
+    assert kubernetes("get", SET, "--output", "jsonpath={.metadata.generation}") == generation
+
+
+def check_network_policy(kubernetes: Kubernetes) -> None:
+    """The node's network plugin enforces no policy, so this compares the rules with the pods and the service."""
+
+    def spec(name: str) -> dict:
+        return json.loads(kubernetes("get", name, "--output", "json"))["spec"]
+
+    policy = spec("networkpolicy/batchkv")
+    peers, clients, everybody = policy["ingress"]
+    servers = {"matchLabels": spec(SET)["template"]["metadata"]["labels"]}
+    assert policy["podSelector"] == servers and peers == {"from": [{"podSelector": servers}]}
+    assert clients["from"] == [{"podSelector": {"matchLabels": CLIENT_LABELS}}]
+    assert [each["port"] for each in clients["ports"]] == [each["port"] for each in spec("service/batchkv")["ports"]]
+    assert [each["port"] for each in everybody["ports"]] == [9180]
+
+
 def admin(kubernetes: Kubernetes, *words: object) -> str:
     """Runs our program in a pod, as an operator does."""
     return kubernetes("exec", "batchkv-0", "--", "batchkv-admin", *words)
@@ -140,6 +172,8 @@ def require_tls(kubernetes: Kubernetes, keys: Path) -> None:
 def scale_by_hand(kubernetes: Kubernetes, servers: int) -> None:
     """Adds pods, and removes them again as docs/containers.md says."""
     kubernetes("scale", SET, "--replicas", servers)
+    kubernetes("apply", "--kustomize", kubernetes.directory / "optional")
+    assert size(kubernetes) == servers
     wait(kubernetes)
     for last in reversed(range(3, servers)):
         admin(kubernetes, "drain", f"batchkv-{last}.batchkv-peers.default.svc:8080")
@@ -212,6 +246,9 @@ def test_the_flags_of_a_pod_serve_a_network_without_ipv4(tmp_path: Path) -> None
 def test_pods_come_and_go_and_no_data_is_lost(kubernetes: Kubernetes, tmp_path: Path) -> None:
     kubernetes("apply", "--kustomize", DEPLOY)
     wait(kubernetes)
+    assert size(kubernetes) == 3
+    check_network_policy(kubernetes)
+    upgrade_from_a_manifest_with_a_size(kubernetes)
     assert kubernetes.machine.redis("batchkv.default.svc", "SET fruit apple") == "+OK"
     pod = "batchkv-1.batchkv-peers.default.svc"
     until(lambda: kubernetes.machine.primary(pod) == f"{pod}:6379", "the pod's name in Sentinel mode")

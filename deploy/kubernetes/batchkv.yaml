@@ -32,12 +32,35 @@ spec:
   maxUnavailable: 1
   selector: {matchLabels: {app: batchkv}}
 ---
+# The servers have no users, so only labelled pods of this namespace may reach them. The metrics show no records.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: batchkv}
+spec:
+  podSelector: {matchLabels: {app: batchkv}}
+  policyTypes: [Ingress]
+  ingress:
+    - from: [{podSelector: {matchLabels: {app: batchkv}}}]
+    - from: [{podSelector: {matchLabels: {batchkv-client: "true"}}}]
+      ports: [{port: 8080}, {port: 6379}, {port: 26379}, {port: 8088}, {port: 50051}]
+    - ports: [{port: 9180}]
+---
+# The StatefulSet names no size, because each `kubectl apply` would restore that size, and stop added servers without a drain.
+# This only gives a new set its three servers. It never follows the load.
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata: {name: batchkv}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: batchkv}
+  minReplicas: 3
+  maxReplicas: 1000
+  behavior: {scaleUp: {selectPolicy: Disabled}, scaleDown: {selectPolicy: Disabled}}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: batchkv, labels: {app: batchkv}}
 spec:
   serviceName: batchkv-peers
-  replicas: 3
   # The first servers found the cluster together, so none may wait for another to be ready.
   podManagementPolicy: Parallel
   selector: {matchLabels: {app: batchkv}}

@@ -47,6 +47,8 @@ HOPELESS = ("ImagePullBackOff", "InvalidImageName", "CreateContainerConfigError"
 POD_SECS = 2 * 86_400
 # Where the pod's containers see the results.
 RESULTS = "/results"
+# The network policy of deploy/kubernetes admits only pods with this label.
+CLIENT_LABELS = {"batchkv-client": "true"}
 # Settings of the servers' pods that the load's pod needs to be allowed on the same nodes.
 SHARED_SETTINGS = ("securityContext", "imagePullSecrets", "nodeSelector", "tolerations")
 
@@ -148,7 +150,7 @@ def load(pods: StatefulSet, args: tuple[str, ...], tools_image: str) -> Iterator
         "volumes": [{"name": "results", "emptyDir": {}}],
         **{name: template[name] for name in SHARED_SETTINGS if name in template},
     }
-    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": CLIENT_LABELS}, "spec": spec}
     pods.do("create", "--filename", "-", given=json.dumps(pod))
     try:
         wait_for(pods, name, "running", WAIT_SECS)
