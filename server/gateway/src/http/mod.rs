@@ -2,6 +2,7 @@
 
 mod codings;
 mod conditions;
+mod origin;
 mod percent;
 mod query;
 mod records;
@@ -97,6 +98,7 @@ async fn execute(
         };
         return records::read(store, &key, returns, &Conditions::new(&head.headers)).await;
     }
+    origin::check_write(&head)?;
     codings::check_write(&head.headers)?;
     let conditions = Conditions::checked(&head.headers)?;
     let value = value(body).await?;

@@ -219,6 +219,28 @@ fn conditions_are_those_of_rfc_9110() {
 }
 
 #[test]
+fn a_web_page_of_another_site_changes_nothing() {
+    let gateway = Gateway::start(TIMEOUT, 100);
+    let post = |headers| send(&gateway, "POST", "/v1/keys/a?incr=1", headers, b"");
+    for foreign in [
+        "Origin: http://other\r\n",
+        "Origin: null\r\n",
+        "Origin: http://kv:81\r\nSec-Fetch-Site: same-site\r\n",
+    ] {
+        assert_eq!(post(foreign).0, 403, "{foreign}");
+    }
+    let own = [
+        "",
+        "Origin: https://kv\r\n",
+        "Origin: https://proxy\r\nSec-Fetch-Site: same-origin\r\n",
+    ];
+    assert_eq!(
+        own.map(|headers| post(headers).1.trim().to_owned()),
+        ["1", "2", "3"]
+    );
+}
+
+#[test]
 fn wrong_parameters_change_nothing() {
     let gateway = Gateway::start(TIMEOUT, 100);
     send(&gateway, "PUT", "/v1/keys/a", "", b"apple");
