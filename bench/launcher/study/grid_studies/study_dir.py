@@ -59,6 +59,9 @@ class StudyDir:
         self.definition = definition
         if (self.path / series_dir.FILE).exists():
             raise UsageError(f"{self.path} has a study without a grid: use another --name")
+        foreign = [name for name in ("results.csv", "study.json", "report.html") if (self.path / name).exists()]
+        if foreign and not (self.path / "results.jsonl").exists():
+            raise UsageError(f"the study would replace {self.path / foreign[0]}, but has no runs there: use another --name")
         try:
             self.path.mkdir(parents=True, exist_ok=True)
             # The programs of the runs inherit the lock, so it lasts until they have ended too: see `supervisor`.

@@ -200,6 +200,17 @@ def test_a_name_does_not_pass_between_a_grid_and_a_series(runs: MockRuns) -> Non
         StudyDir(runs.studies, "series", grid)
 
 
+def test_a_grid_replaces_no_files_of_another_directory(tmp_path: Path) -> None:
+    grid = definition(arguments.parse(["sweep", "tasks=1"]), Capacity(2, 0, cuts=False))
+    for name, file in (("mine", "results.csv"), ("prepared", "ceilings.json")):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / file).write_text("{}")
+    with pytest.raises(UsageError, match=r"would replace .*results\.csv"):
+        StudyDir(tmp_path, "mine", grid)
+    assert [path.name for path in (tmp_path / "mine").iterdir()] == ["results.csv"]
+    assert StudyDir(tmp_path, "prepared", grid).rows == []
+
+
 def test_an_unbuilt_store_does_not_keep_the_others_from_running(runs: MockRuns, tmp_path: Path) -> None:
     (tmp_path / "mine.toml").write_text('protocol = "redis"\ncommand = "./absent {port}"\nfiles = ["absent"]')
     runs.on_run = lambda summary: len(runs.summaries) != 1 and summary.update(verdict="INVALID", reasons=["no server"])
