@@ -164,17 +164,9 @@ impl Batch {
         value: &[u8],
         version: u64,
     ) -> Result<&mut Self, BatchError> {
-        self.put_with_version(key, value, expected_on_wire(version))
-    }
-
-    fn put_with_version(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        version: u64,
-    ) -> Result<&mut Self, BatchError> {
         self.push(OperationKind::Put, key, value)?;
-        self.bytes.extend_from_slice(&version.to_le_bytes());
+        self.bytes
+            .extend_from_slice(&expected_on_wire(version).to_le_bytes());
         if let Some(entry) = self.entries.last_mut() {
             entry.value_bytes += VERSION_BYTES as u32;
         }

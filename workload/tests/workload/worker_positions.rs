@@ -108,3 +108,22 @@ fn the_newest_record_is_the_last_acknowledged_without_gap() {
         assert_eq!(inserts.newest(0), 19);
     }
 }
+
+#[test]
+fn inserts_stay_within_the_keys_that_their_worker_has_surveyed() {
+    let mut surveyed_by_all = Vec::new();
+    for (client, worker, workers) in [(0, 0, 2), (0, 1, 2), (1, 0, 1)] {
+        let position = WorkerPosition::new(client, 2, worker, workers).unwrap();
+        let surveyed: Vec<u64> = position.interleaved_share(100..110).collect();
+        let mut inserts = Inserts::new(100, position);
+        inserts.limit(110);
+        let inserted: Vec<u64> = surveyed.iter().map(|_| inserts.next_record()).collect();
+        assert_eq!(inserted, surveyed);
+        assert!(!inserts.has_reached_limit());
+        assert_eq!(inserts.next_record(), surveyed[0]);
+        assert!(inserts.has_reached_limit());
+        surveyed_by_all.extend(surveyed);
+    }
+    surveyed_by_all.sort_unstable();
+    assert_eq!(surveyed_by_all, Vec::from_iter(100..110));
+}
