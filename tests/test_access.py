@@ -105,6 +105,23 @@ def test_a_member_with_users_needs_a_ca_for_its_peers(servers: Servers, company:
     servers.start(*member[:-1])
 
 
+def test_a_cluster_with_users_takes_no_server_without_them(servers: Servers, tmp_path: Path) -> None:
+    keys = Keys(tmp_path / "keys")
+    joining = ("--cluster", "--join", servers.start(*LONE_MEMBER, *keys.server).host)
+    assert "add --auth-file" in run("batchkv-server", "--listen=127.0.0.1:0", *joining, *keys.server[:-2], code=1)
+    servers.start(*joining, *keys.server)
+    changing = servers.start(*LONE_MEMBER, *keys.server, "--tls-mode=optional")
+    servers.start("--cluster", "--join", changing.host)
+
+
+def test_a_token_makes_its_file_private(tmp_path: Path) -> None:
+    add = (PROGRAMS / "batchkv-admin", "user", "add", "alice", "read", "--file", tmp_path / "users")
+    with (tmp_path / "token").open("w") as token:
+        os.chmod(token.fileno(), 0o644)
+        subprocess.run(add, stdout=token, check=True)
+    assert open_to_others(tmp_path) == [] and (tmp_path / "token").read_text()
+
+
 def test_only_our_ca_grants_rights_in_a_file_with_several(servers: Servers, company: Path, tmp_path: Path) -> None:
     ours = Keys(tmp_path / "ours").path
     with (company / "ca.pem").open("a") as bundle:

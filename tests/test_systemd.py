@@ -123,7 +123,7 @@ def test_the_service_joins_its_cluster_and_returns_after_a_kill(operator: Operat
 
 def test_the_service_takes_the_keys_and_users_of_the_page_on_security(operator: Operator) -> None:
     security = (CHECKOUT / "docs" / "security.md").read_text(encoding="utf-8")
-    making = re.findall(r"^ *((?:batchkv-admin certificates|batchkv-admin user add|chmod) .*)", security, re.MULTILINE)
+    making = re.findall(r"^ *((?:batchkv-admin certificates|batchkv-admin user add) .*)", security, re.MULTILINE)
     operator.follow("Run as a service")
     operator.type("\n".join(making))
     operator.type("cp keys/kv1.pem keys/kv1.key keys/ca.pem keys/users /etc/batchkv/")
@@ -135,9 +135,10 @@ def test_the_service_takes_the_keys_and_users_of_the_page_on_security(operator: 
     operator.type(f"{client} --token-file alice.token put fruit apple")
     assert "this server has users" in operator.type(f"! {client} get fruit")
 
-    operator.type("umask 077; batchkv-admin user add bob read --file /etc/batchkv/users > bob.token; systemctl restart batchkv-server")
-    operator.wait_until_ready(2)
+    operator.type("batchkv-admin user add bob read --file /etc/batchkv/users > bob.token")
+    operator.type("batchkv-admin user remove alice --file keys/users; batchkv-admin user remove alice --file /etc/batchkv/users")
     # The other servers must know the user, too.
     operator.type("cp /etc/batchkv/users keys/users")
     get = ("sh", "-c", f"cd {operator.directory} && /usr/local/bin/{client} --token-file bob.token get fruit")
     until(lambda: operator.machine.succeeds(*get), "the new user")
+    assert "no user has this token" in operator.type(f"! {client} --token-file alice.token get fruit")

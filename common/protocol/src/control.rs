@@ -64,6 +64,8 @@ pub const FEATURE_SCANS: u64 = 64;
 /// The server knows [updates](crate::record) and [listings](crate::listing). Clients require it, and so does a cluster of a joining server.
 pub const FEATURE_UPDATES: u64 = 512;
 // The values 4,096 and 8,192 hold the `DurabilityLevel` of a joining server.
+/// The joining server has no users, so it would give each of its clients all rights.
+pub const FEATURE_NO_USERS: u64 = 16_384;
 
 /// Number of operations by kind and outcome, over the whole life of a connection or a server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]

@@ -47,6 +47,9 @@ pub struct JoinRequest {
     /// It travels in the hello of the request's connection, because older servers refuse a longer request.
     #[wincode(skip)]
     pub durability: Option<DurabilityLevel>,
+    /// It travels in the hello, as [`FEATURE_NO_USERS`](crate::control::FEATURE_NO_USERS).
+    #[wincode(skip)]
+    pub lacks_users: bool,
 }
 
 /// The purpose of a [`JoinRequest`].

@@ -100,20 +100,40 @@ impl AccessControl {
     }
 
     /// Reads the files again. New connections use them, and existing ones [may be revoked](PeerAccess::revocation). If a file is
-    /// unusable, the server goes on with what it had.
+    /// unusable, the server goes on with what it had. But a broken certificate does not keep a removed user's access alive.
     ///
     /// # Errors
     /// As [`load`](Self::load).
     pub fn reload(&self) -> Result<(), FileError> {
-        if let Some(guard) = &self.0 {
-            let read = Arc::new(ServerSide::load(&guard.files, &guard.peers)?);
-            guard.current.send_if_modified(|current| {
-                let have_users_changed = current.users() != read.users();
-                *current = read;
-                have_users_changed
-            });
+        let Some(guard) = &self.0 else {
+            return Ok(());
+        };
+        match ServerSide::load(&guard.files, &guard.peers) {
+            Ok(read) => guard.replace(read),
+            Err(error) => {
+                guard.replace(guard.current().with_present_users(&guard.files)?);
+                return Err(error);
+            }
         }
         Ok(())
+    }
+
+    /// Whether the server has a file of users.
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|guard| guard.files.users.is_some())
+    }
+
+    /// Whether every client needs a token, or a certificate of the cluster.
+    #[must_use]
+    pub fn requires_login(&self) -> bool {
+        self.has_users()
+            && self
+                .0
+                .as_ref()
+                .is_some_and(|guard| !guard.files.is_optional)
     }
 
     /// Reads the files again and again, and reports each new reason why they cannot be used, and each new warning.
@@ -220,6 +240,14 @@ impl AccessControl {
 impl Guard {
     fn current(&self) -> Arc<ServerSide> {
         self.current.borrow().clone()
+    }
+
+    fn replace(&self, read: ServerSide) {
+        self.current.send_if_modified(|current| {
+            let have_users_changed = current.users() != read.users();
+            *current = Arc::new(read);
+            have_users_changed
+        });
     }
 }
 
@@ -359,8 +387,7 @@ impl PeerAccess {
     /// Whether the server has users, so that a token means something.
     #[must_use]
     pub fn has_users(&self) -> bool {
-        let has_users = |guard: &Arc<Guard>| guard.current().users().is_some();
-        self.access.0.as_ref().is_some_and(has_users)
+        self.access.has_users()
     }
 }
 

@@ -105,6 +105,10 @@ impl ServerSide {
         Err(absent(&files.certificate))
     }
 
+    pub(crate) fn with_present_users(&self, _: &ServerFiles) -> Result<Self, FileError> {
+        match self.to_servers {}
+    }
+
     pub(crate) fn session(&self, _: ListenerKind) -> io::Result<TlsSession> {
         match self.to_servers {}
     }

@@ -140,3 +140,24 @@ async fn new_files_hold_for_new_connections_and_broken_ones_for_none() {
     }
     server.access.reload().unwrap();
 }
+
+#[tokio::test]
+async fn a_user_is_removed_even_while_the_certificate_is_unusable() {
+    let files = directory("half-renewed");
+    fs::create_dir(&files).unwrap();
+    let (token, line) = new_user("alice", Rights::READ).unwrap();
+    fs::write(files.join("users"), &line).unwrap();
+    let server = Server::start(&files).await;
+    fs::write(files.join("kv1.pem"), "").unwrap();
+    server.access.reload().unwrap_err();
+    let (_, (_, mut before)) = server.connect().await;
+    before.log_in(None, token.as_bytes()).unwrap();
+
+    fs::write(files.join("users"), "").unwrap();
+    assert_eq!(
+        server.access.reload().unwrap_err().path,
+        files.join("kv1.pem")
+    );
+    let (_, (_, mut after)) = server.connect().await;
+    after.log_in(None, token.as_bytes()).unwrap_err();
+}

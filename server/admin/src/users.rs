@@ -1,7 +1,8 @@
 //! Shows and changes the file that a server reads with `--auth-file`.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
@@ -24,6 +25,8 @@ pub(crate) fn add(name: &str, rights: Rights, file: &Path) -> anyhow::Result<Str
         );
         text = text_file::read(file).with_context(in_file)?;
     }
+    make_output_private()
+        .context("the token's file cannot be made private: write it to a file of your own")?;
     let (token, mut line) = new_user(name, rights).map_err(anyhow::Error::msg)?;
     if !text.is_empty() && !text.ends_with('\n') {
         line.insert(0, '\n');
@@ -62,6 +65,17 @@ pub(crate) fn list(file: &Path) -> anyhow::Result<String> {
         .map(|(name, roles)| format!("{name} {roles}"))
         .collect();
     Ok(lines.join("\n"))
+}
+
+/// A shell's `> FILE` creates a file that others can read. Terminals and pipes keep their modes.
+fn make_output_private() -> io::Result<()> {
+    let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    let metadata = output.metadata()?;
+    let mode = metadata.permissions().mode();
+    if metadata.is_file() && mode & 0o007 != 0 {
+        output.set_permissions(Permissions::from_mode(mode & 0o700))?;
+    }
+    Ok(())
 }
 
 fn lock_beside(file: &Path) -> Option<File> {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_protocol::control::{
-    FEATURE_CLUSTER, FEATURE_MAP, FEATURE_REFERENCES, FEATURE_SCANS, FEATURE_SERVER_TIME,
-    FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES, FEATURE_UPDATES, MAGIC,
-    THREAD_TIMES_SETTING, VERSION,
+    FEATURE_CLUSTER, FEATURE_MAP, FEATURE_NO_USERS, FEATURE_REFERENCES, FEATURE_SCANS,
+    FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES,
+    FEATURE_UPDATES, MAGIC, THREAD_TIMES_SETTING, VERSION,
 };
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::store_state::STORE_STATE_SETTING;
@@ -62,8 +62,9 @@ pub struct ServerIdentity {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HandshakeResult {
     pub(crate) role: Role,
-    /// Only a server that asks to join tells it.
+    /// Only a server that asks to join tells these two.
     pub(crate) durability: Option<DurabilityLevel>,
+    pub(crate) lacks_users: bool,
     /// Answers may refer to earlier values.
     pub(crate) references: bool,
     /// Answer frames report the server's time.
@@ -105,6 +106,7 @@ impl ServerIdentity {
         Ok(HandshakeResult {
             role: hello.role,
             durability: DurabilityLevel::of_features(hello.features),
+            lacks_users: hello.features & FEATURE_NO_USERS != 0,
             references: features & FEATURE_REFERENCES != 0,
             timed: features & FEATURE_SERVER_TIME != 0,
             maps: features & FEATURE_MAP != 0,

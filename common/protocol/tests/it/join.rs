@@ -8,6 +8,7 @@ use batchkv_protocol::{Control, JoinAnswer, JoinRequest, Malformed, frame};
 fn request(address: &str) -> Control {
     Control::JoinRequest(JoinRequest {
         durability: None,
+        lacks_users: false,
         token: 7,
         address: address.to_owned(),
         peer_address: "h:2".to_owned(),

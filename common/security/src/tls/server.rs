@@ -17,6 +17,7 @@ use crate::file_error::FileError;
 use crate::server_settings::{ListenerKind, PeerSettings, ServerFiles};
 
 /// The contents of a server's files.
+#[derive(Clone)]
 pub(crate) struct ServerSide {
     clients: Arc<ServerConfig>,
     http: Arc<ServerConfig>,
@@ -86,6 +87,15 @@ impl ServerSide {
             users,
             do_certificates_grant_rights,
             certificate_end,
+        })
+    }
+
+    /// The same certificates, with the users that the file has now.
+    pub(crate) fn with_present_users(&self, files: &ServerFiles) -> Result<Self, FileError> {
+        let users = files.users.as_deref().map(Users::load).transpose()?;
+        Ok(Self {
+            users,
+            ..self.clone()
         })
     }
 

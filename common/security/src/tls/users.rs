@@ -27,10 +27,10 @@ const TOKEN_RANDOM_BYTES: usize = 32;
 const NAME_BYTES_MAX: usize = 64;
 
 /// The users in a file.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Users(Vec<User>);
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct User {
     name: String,
     hash: TokenHash,

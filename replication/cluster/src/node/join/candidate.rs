@@ -213,6 +213,7 @@ mod tests {
             machine: 0,
             intent,
             durability: None,
+            lacks_users: false,
         }
     }
 

@@ -74,7 +74,7 @@ impl Joiner {
             machine: settings.machine,
         };
         let durability = settings.durability_level();
-        let candidate = Candidate::new(arrival.request(Intent::Join, durability));
+        let candidate = Candidate::new(arrival.request(Intent::Join, durability, &settings.access));
         let mut joiner = Self {
             joined: JoinedCluster::default(),
             peers: BTreeMap::new(),
@@ -187,7 +187,7 @@ impl Joiner {
     }
 
     async fn ask_seeds(&self, intent: Intent) -> Round {
-        let request = self.arrival.request(intent, self.durability);
+        let request = self.arrival.request(intent, self.durability, &self.access);
         requests::ask_seeds(&self.seeds, &request, &self.access).await
     }
 
@@ -204,8 +204,11 @@ impl Joiner {
     /// The request with which this member reports its addresses to the others.
     pub(in crate::node) fn return_request(&self) -> JoinRequest {
         let (cluster, server) = (self.joined.cluster, self.joined.server);
-        self.arrival
-            .request(Intent::Return { cluster, server }, self.durability)
+        self.arrival.request(
+            Intent::Return { cluster, server },
+            self.durability,
+            &self.access,
+        )
     }
 
     /// Bootstraps the directory's group and the cluster, if this server is to create one.
@@ -322,7 +325,12 @@ impl NewCluster {
 
 impl ServerDescription {
     /// The description as a request to another server.
-    fn request(&self, intent: Intent, durability: DurabilityLevel) -> JoinRequest {
+    fn request(
+        &self,
+        intent: Intent,
+        durability: DurabilityLevel,
+        access: &AccessControl,
+    ) -> JoinRequest {
         JoinRequest {
             token: self.token,
             address: self.address.clone(),
@@ -330,6 +338,7 @@ impl ServerDescription {
             machine: self.machine,
             intent,
             durability: Some(durability),
+            lacks_users: !access.has_users(),
         }
     }
 }
