@@ -38,14 +38,14 @@ def test_misses_are_filled_also_after_sizes_have_shifted(name: str, tmp_path: Pa
             assert summary["verified"] > 0
 
 
-UNIFORM = ("--cache", "--workload", "C", "--chooser", "uniform", "--records", "100M", "--operations", "2000", "--warmup-secs", "0")
+UNIFORM = ("--workload", "C", "--chooser", "uniform", "--records", "100M", "--operations", "2000", "--warmup-secs", "0")
 
 
 def test_a_second_run_does_not_hit_the_keys_of_the_first_unless_it_has_that_seed(servers: Servers, tmp_path: Path) -> None:
     host = servers.start().host
 
     def measured(*words: str) -> dict:
-        run("batchkv-client", "--hosts", host, *UNIFORM, "--overwrite", "--output", tmp_path / "run", *words)
+        run("batchkv-client", "--hosts", host, "--cache", *UNIFORM, "--overwrite", "--output", tmp_path / "run", *words)
         return json.loads((tmp_path / "run/summary.json").read_text())
 
     first, second = measured(), measured()
@@ -53,9 +53,14 @@ def test_a_second_run_does_not_hit_the_keys_of_the_first_unless_it_has_that_seed
     assert measured("--seed", first["flags"]["seed"])["hit_rate"] > 0.95
 
 
-@pytest.mark.parametrize("study", ["sweep batch-size=64,128 --repetitions 1", "compare '--batch-size 64' '--batch-size 128' --repetitions 2"])
-def test_the_runs_of_a_study_on_one_running_cache_have_their_own_keys(servers: Servers, tmp_path: Path, study: str) -> None:
-    store = ("--servers", "0", "--hosts", servers.start().host, "--overwrite", "--tasks", "2")
+@pytest.mark.parametrize(
+    ("study", "is_filed"),
+    [("sweep batch-size=64,128 --repetitions 1", True), ("compare '--batch-size 64' '--batch-size 128' --repetitions 2", False)],
+)
+def test_the_runs_of_a_study_on_one_running_cache_have_their_own_keys(servers: Servers, tmp_path: Path, study: str, is_filed: bool) -> None:
+    (tmp_path / "run.toml").write_text("cache = true\n")
+    cache = ("--config", tmp_path / "run.toml") if is_filed else ("--cache",)
+    store = ("--servers", "0", "--hosts", servers.start().host, "--overwrite", "--tasks", "2", *cache)
     command = [CHECKOUT / "run-study.sh", *shlex.split(study), "--bin-dir", PROGRAMS, "--studies", tmp_path, "--no-report", "--", *store, *UNIFORM]
     done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     hit_rates = [json.loads(path.read_text())["hit_rate"] for path in tmp_path.rglob("client-*/summary.json")]

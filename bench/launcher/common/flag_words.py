@@ -79,9 +79,3 @@ def label_with_quoted(words: Sequence[str]) -> Settings:
     outer = [word for before, word in zip(["", *words], words) if before not in ("--server-args", "--client-args")]
     quoted = [part for word in outer if re.match(r"--?[\w-]+ ", word) for part in split(word)]
     return label_of(quoted) | label_of(words)
-
-
-def is_running_cache(words: Sequence[str]) -> bool:
-    """Whether a run measures a cache that outlives it. Such runs must not share a seed, or each would hit the keys of the one before."""
-    label = label_with_quoted(words)
-    return label.get("cache") == "true" and bool({"target", "hosts"} & label.keys())

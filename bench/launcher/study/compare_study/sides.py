@@ -17,6 +17,7 @@ from bench.launcher.programs import tools
 from bench.launcher.study.analysis import default_load, description
 from bench.launcher.study.analysis.description import Labelled, Mislabelled
 from bench.launcher.study.engine import measurement
+from bench.launcher.study.engine.asked_settings import is_running_cache
 from bench.launcher.study.engine.runner import Request
 from bench.launcher.study.engine.series_dir import COMMITS
 from plots.summary import Summary
@@ -46,7 +47,7 @@ class Side:
 
     def request(self, name: str, common: list[str], defaults: Mapping[str, str]) -> Request:
         decided = set(label_of([*self.words, *common]))
-        if flag_words.is_running_cache([*self.words, *common]):
+        if is_running_cache([*self.words, *common]):
             decided.add("seed")
         left_open = [f"--{setting}={value}" for setting, value in defaults.items() if setting not in decided]
         words = [*self.words, *common, *left_open, *self.bound]

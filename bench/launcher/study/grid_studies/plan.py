@@ -1,4 +1,4 @@
-"""Pure: a study's definition, and all that follows from it alone: its runs, their order and their commands."""
+"""A study's definition, and all that follows from it and its --config file: its runs, their order and their commands."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import Any
 
 from bench.launcher.common import installation
 from bench.launcher.common.errors import UsageError
-from bench.launcher.common.flag_words import is_running_cache
+from bench.launcher.study.engine.asked_settings import is_running_cache
 from bench.launcher.study.grid_studies.axes import (
     AXES,
     FLAG_NAMES,

@@ -22,14 +22,14 @@ from typing import ClassVar
 
 from bench.launcher.command_line import properties
 from bench.launcher.command_line.arguments import located
-from bench.launcher.common import config_file
 from bench.launcher.common.errors import LaunchError, UsageError
-from bench.launcher.common.flag_words import Settings, flag_value, label_of, label_with_quoted
+from bench.launcher.common.flag_words import label_of
 from bench.launcher.common.terminal import say
 from bench.launcher.machines.testbeds import WARMUP_SECS_MIN
 from bench.launcher.study.analysis import description
 from bench.launcher.study.analysis.description import Labelled
 from bench.launcher.study.engine import measurement
+from bench.launcher.study.engine.asked_settings import asked_settings
 from bench.launcher.study.engine.measurement import InvalidRun
 from bench.launcher.study.engine.runner import Request
 from bench.launcher.study.engine.series import Series
@@ -80,7 +80,7 @@ class Knee(Series):
         repetitions = self.options.repetitions or knee_search.REPETITIONS
         self._search = Search(self.values[f"--{self._percentile}"], repetitions=repetitions)
         self._runs: dict[str, Summary] = {}
-        self._fails_on_doubt = _asked(self.flags).get("fail-on-doubt") == "true"
+        self._fails_on_doubt = asked_settings(self.flags).get("fail-on-doubt") == "true"
         self.flags = _run_flags(self.flags, self.defaults)
 
     def planned(self) -> list[Request]:
@@ -150,17 +150,9 @@ class Knee(Series):
         return super().conclude_early(error)
 
 
-def _asked(flags: list[str]) -> Settings:
-    """The settings that the flags of a run ask for, with those in quoted strings and in its --config file."""
-    outer = [word for before, word in zip(["", *flags], flags) if before not in ("--server-args", "--client-args")]
-    config = flag_value(outer, "--config")
-    filed = config_file.read(located(Path(config).expanduser()), (), ()) if config else []
-    return label_of(filed) | label_with_quoted(flags)
-
-
 def _run_flags(given: list[str], defaults: Mapping[str, str]) -> list[str]:
     """The flags of each run except its rate. Raises a UsageError."""
-    asked = _asked(given)
+    asked = asked_settings(given)
     if "testbed" in asked:
         defaults = {**defaults, "warmup-secs": str(WARMUP_SECS_MIN)}
     flags = [*given, *(word for name, value in defaults.items() if name not in asked for word in (f"--{name}", value))]
@@ -170,7 +162,7 @@ def _run_flags(given: list[str], defaults: Mapping[str, str]) -> list[str]:
     found = properties.read(files, pairs, lambda name: located(Path(name).expanduser()))
     if "rate" in asked or found.get("target", "0").strip() != "0":
         raise UsageError("knee chooses the rate of each run: leave --rate out, and YCSB's target")
-    names = _asked(others).keys()
+    names = asked_settings(others).keys()
     if not {"hosts", "target"} & names:
         properties.refuse_stores([f"{key}={value}" for key, value in found.items()])
         return flags
