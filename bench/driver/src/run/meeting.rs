@@ -27,16 +27,8 @@ impl Run {
     /// # Errors
     /// When the run ends meanwhile.
     pub(super) async fn await_clients(&mut self) -> anyhow::Result<()> {
-        self.greatest_before_run(0).await.map(drop)
-    }
-
-    /// Waits for the other clients before the run, and returns the greatest of the values that all clients tell.
-    ///
-    /// # Errors
-    /// When the run ends meanwhile.
-    pub(super) async fn greatest_before_run(&mut self, own: u64) -> anyhow::Result<u64> {
-        if let Some(greatest) = self.greatest_of_clients(own).await {
-            return Ok(greatest);
+        if self.greatest_of_clients(0).await.is_some() {
+            return Ok(());
         }
         match self.outcome.failures.first() {
             Some(failure) => bail!("{failure}"),

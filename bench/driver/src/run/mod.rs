@@ -120,6 +120,9 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
         return Err(error);
     }
     run.check_memory()?;
+    if config.started_store.is_some() {
+        run.await_clients().await?;
+    }
     run.guard_user_records().await?;
     run.fit_default_load();
     let sampling = ResourceSampling::start(&run.outcome.roster.addresses());

@@ -36,7 +36,7 @@ impl Run {
         if !has_consent {
             self.survey().await;
         }
-        let lowest = self.lowest_finding_of_clients().await?;
+        let lowest = self.lowest_finding_of_clients().await;
         let Some(record) = lowest.filter(|_| !has_consent) else {
             return Ok(());
         };
@@ -62,11 +62,12 @@ impl Run {
     }
 
     /// No client gets past this barrier, and so none writes, before all have surveyed their shares.
-    async fn lowest_finding_of_clients(&mut self) -> anyhow::Result<Option<u64>> {
+    /// A run that ends meanwhile has no finding, and writes nothing.
+    async fn lowest_finding_of_clients(&mut self) -> Option<u64> {
         // The barrier finds the greatest value, so the records are inverted, and 0 stands for no finding.
         let own = self.user_records.lowest.map_or(0, |record| !record);
-        let greatest = self.greatest_before_run(own).await?;
-        Ok((greatest > 0).then_some(!greatest))
+        let greatest = self.greatest_of_clients(own).await?;
+        (greatest > 0).then_some(!greatest)
     }
 
     fn finding(&self, record: u64) -> String {
