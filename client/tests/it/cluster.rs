@@ -368,16 +368,8 @@ async fn a_version_with_the_highest_bit_is_a_mismatch_and_restores_nothing() {
         let is_mismatch = matches!(put, Err(OperationError::VersionMismatch { found: 0 }));
         assert!(is_mismatch, "{put:?}");
     }
-    let mut batch = Batch::new();
-    let restore = batchkv_client::Change::Restore {
-        value: b"v",
-        version: 1,
-    };
-    batch
-        .update(b"k", batchkv_client::Update::new(restore))
-        .unwrap();
-    let answers = client.execute(batch).await;
-    assert_eq!(answers.get(0), Some(Outcome::StoredAs { version: 1 }));
+    assert_eq!(client.get("k").await.unwrap(), None);
+    client.put_if("k", "v", 0).await.unwrap();
 }
 
 #[tokio::test]

@@ -164,7 +164,8 @@ async fn a_client_that_is_dropped_with_operations_under_way_closes_its_connectio
     let (ended, end) = mpsc::channel();
     let host = fake_server::start_with(listener(), move |mut peer| {
         peer.greet(fake_server::hello(0, 1))?;
-        while peer.frame()?.is_some() {}
+        // The client resets a connection whose server is silent.
+        while let Ok(Some(_)) = peer.frame() {}
         ended.send(()).unwrap();
         Ok(())
     });

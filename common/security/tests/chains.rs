@@ -158,7 +158,13 @@ async fn only_the_authority_of_peers_grants_rights() {
     files.certificate("kv1", &ours, &["kv1"], BOTH);
     files.certificate("stranger", &sibling, &["kv1"], BOTH);
     let stranger = files.client(Some("stranger")).unwrap();
-    let trusting = files.server("kv1", files.peers(None, None)).unwrap();
+    let error = files.server("kv1", files.peers(None, None)).unwrap_err();
+    assert!(error.reason.contains("--tls-peer-ca"), "{error}");
+    let single = files.server("kv1", PeerSettings::default()).unwrap();
+    assert_eq!(rights(&stranger, &single).await, Some(Rights::NONE));
+    let trusting = files
+        .server("kv1", files.peers(Some("root"), None))
+        .unwrap();
     assert_eq!(rights(&stranger, &trusting).await, Some(Rights::ALL));
 
     let server = files
@@ -178,7 +184,9 @@ async fn only_the_authority_of_peers_grants_rights() {
         rights(&server.credentials(), &server).await,
         Some(Rights::ALL)
     );
-    let impostor = files.server("stranger", files.peers(None, None)).unwrap();
+    let impostor = files
+        .server("stranger", files.peers(Some("root"), None))
+        .unwrap();
     assert_eq!(rights(&server.credentials(), &impostor).await, None);
 }
 
@@ -192,7 +200,9 @@ async fn a_public_certificate_serves_clients_and_another_one_serves_peers() {
     files.certificate("kv1", &root, &["kv1"], &[ServerAuth]);
     files.certificate("peer", &ours, &["other"], BOTH);
     files.server("kv1", PeerSettings::default()).unwrap();
-    let error = files.server("kv1", files.peers(None, None)).unwrap_err();
+    let error = files
+        .server("kv1", files.peers(Some("root"), None))
+        .unwrap_err();
     assert!(
         error.reason.contains("clientAuth") && error.reason.contains("--tls-peer-cert"),
         "{error}"
@@ -228,7 +238,9 @@ fn the_end_is_the_earliest_of_the_chain() {
         files.write("root", bundle.concat());
         let intermediate = files.authority("intermediate", Some(&root), intermediate_year);
         files.certificate("kv1", &intermediate, &["kv1"], BOTH);
-        let server = files.server("kv1", files.peers(None, None)).unwrap();
+        let server = files
+            .server("kv1", files.peers(Some("root"), None))
+            .unwrap();
         assert_eq!(
             (server.certificate_end(), server.warnings()),
             (seconds(2900), vec![])
@@ -273,7 +285,7 @@ fn faults_that_some_clients_tolerate_are_warnings() {
     files.certificate("kv1", &files.authority("root", None, 2000), &[], BOTH);
     files.write("users", "# nobody\n");
     let warnings = files
-        .server("kv1", files.peers(None, None))
+        .server("kv1", files.peers(Some("root"), None))
         .unwrap()
         .warnings();
     let warnings = format!("{warnings:?}");
@@ -299,7 +311,9 @@ async fn files_work_however_they_were_saved_and_as_systemd_provides_them() {
             files.write(name, save(fs::read_to_string(files.0.join(name)).unwrap()));
             files.set_mode(name, mode);
         }
-        let server = files.server("kv1", files.peers(None, None)).unwrap();
+        let server = files
+            .server("kv1", files.peers(Some("root"), None))
+            .unwrap();
         let client = files.client(None).unwrap();
         let mut peer = connect(&client, &server, ListenerKind::Clients)
             .await

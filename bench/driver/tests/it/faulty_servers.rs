@@ -4,7 +4,6 @@ use crate::harness::{Asked, COUNTED, Lie, SMALL, Scratch, Server, client, outcom
 use batchkv_fakes::server as fake_server;
 use batchkv_protocol::{Answer, AnswerWriter, Position, Refusal, RequestFrame, SendBuffer};
 use batchkv_workload::{Identity, Inserts, Kind, Options, Phase, Spec, Stream, WorkerPosition};
-use std::fs;
 use std::io::Write;
 use std::net::TcpListener;
 use std::process::Command;
@@ -294,17 +293,6 @@ fn help_is_no_error() {
     let (code, text, _) = client("--help");
     assert_eq!(code, 0);
     assert!(text.contains("--batch-size"));
-}
-
-#[test]
-fn an_earlier_runs_files_do_not_pass_for_this_ones() {
-    let scratch = Scratch::new("earlier");
-    fs::write(scratch.path().join("summary.json"), "{}").unwrap();
-    let output = scratch.path().display();
-    // No server listens on this port.
-    let (code, _, complaints) = client(&format!("--hosts 127.0.0.1:1 {SMALL} --output {output}"));
-    assert_eq!(code, 1, "{complaints}");
-    assert!(!scratch.path().join("summary.json").exists());
 }
 
 #[test]

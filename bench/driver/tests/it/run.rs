@@ -159,12 +159,13 @@ fn framing_is_small(summary: &serde_json::Value) {
 fn every_workload_is_true() {
     let server = Server::start(0, 1);
     let workloads = [
-        "--workload A --value-bytes 1..300",
         "--workload C --chooser uniform --keys user",
         "--workload D",
         "--workload F --batch-size 3 --window 4",
         "--mix read=0.5,update=0.3,insert=0.1,delete=0.1 --chooser hotspot",
         "--chooser ycsb --batch-size 1 --tasks 1 --operations 2000",
+        // A later run would take its shortest values for a user's.
+        "--workload A --value-bytes 1..300",
     ];
     for workload in workloads {
         let (code, text, complaints) =
