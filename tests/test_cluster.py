@@ -150,7 +150,7 @@ def test_an_operator_sees_the_cluster_and_transfers_leadership(hosts: list[str])
 def test_a_run_through_a_load_balancer_counts_each_member(hosts: list[str], tmp_path: Path) -> None:
     until(hosts[0], "a whole cluster", is_whole)
     with load_balancer(hosts) as address:
-        words = f"--hosts {address} --threads 3 --tasks 3 --batch-size 8 --records 500 --operations 2000".split()
+        words = f"--hosts {address} --threads 3 --tasks 3 --batch-size 8 --records 500 --operations 2000 --key-prefix run:".split()
         command = [PROGRAMS / "batchkv-client", *words, "--output", tmp_path]
         done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
