@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from bench.launcher.command_line import properties
+from bench.launcher.command_line.asked_settings import is_running_cache
 from bench.launcher.common import flag_words, installation
 from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.flag_words import Settings, label_of
@@ -17,7 +18,6 @@ from bench.launcher.programs import tools
 from bench.launcher.study.analysis import default_load, description
 from bench.launcher.study.analysis.description import Labelled, Mislabelled
 from bench.launcher.study.engine import measurement
-from bench.launcher.study.engine.asked_settings import is_running_cache
 from bench.launcher.study.engine.runner import Request
 from bench.launcher.study.engine.series_dir import COMMITS
 from plots.summary import Summary

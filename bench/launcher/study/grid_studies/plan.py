@@ -12,9 +12,9 @@ from itertools import count
 from math import prod
 from typing import Any
 
+from bench.launcher.command_line.asked_settings import is_running_cache
 from bench.launcher.common import installation
 from bench.launcher.common.errors import UsageError
-from bench.launcher.study.engine.asked_settings import is_running_cache
 from bench.launcher.study.grid_studies.axes import (
     AXES,
     FLAG_NAMES,

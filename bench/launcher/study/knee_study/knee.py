@@ -22,6 +22,7 @@ from typing import ClassVar
 
 from bench.launcher.command_line import properties
 from bench.launcher.command_line.arguments import located
+from bench.launcher.command_line.asked_settings import asked_settings
 from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.flag_words import label_of
 from bench.launcher.common.terminal import say
@@ -29,7 +30,6 @@ from bench.launcher.machines.testbeds import WARMUP_SECS_MIN
 from bench.launcher.study.analysis import description
 from bench.launcher.study.analysis.description import Labelled
 from bench.launcher.study.engine import measurement
-from bench.launcher.study.engine.asked_settings import asked_settings
 from bench.launcher.study.engine.measurement import InvalidRun
 from bench.launcher.study.engine.runner import Request
 from bench.launcher.study.engine.series import Series
