@@ -14,3 +14,4 @@ mod ownership_changes;
 mod recording_request;
 mod session;
 mod single_operations;
+mod withdrawals;
