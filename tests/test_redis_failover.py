@@ -68,7 +68,7 @@ pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PRO
 class Cluster:
     """Three members on a machine of their own. Its commands run in the directory with the keys."""
 
-    def __init__(self, machine: OwnMachine, keys: Path) -> None:
+    def __init__(self, machine: OwnMachine, keys: Path, *more_flags: str) -> None:
         self.machine, self.keys = machine, keys
         machine.run("sh", "-c", NETWORK)
         run("batchkv-admin", "certificates", keys, "--hosts", ",".join(NAMES))
@@ -78,7 +78,7 @@ class Cluster:
             files = {"tls-cert": f"{name}.pem", "tls-key": f"{name}.key", "tls-ca": "ca.pem", "auth-file": "users"}
             flags = [f"--{flag}={keys / file}" for flag, file in files.items()]
             flags += ["--cluster", "--join=kv1:8080,kv2:8080,kv3:8080", f"--advertise={name}:8080", "--partitions=4"]
-            flags += ["--listen=0.0.0.0:8080", "--resp-listen=0.0.0.0:6379", "--sentinel-listen=0.0.0.0:26379"]
+            flags += ["--listen=0.0.0.0:8080", "--resp-listen=0.0.0.0:6379", "--sentinel-listen=0.0.0.0:26379", *more_flags]
             # Detached, because nsenter would stop with its child, and never continue.
             detached = ("setsid", "--fork", "ip", "netns", "exec", name)
             machine.start(keys / f"{name}.log", *detached, PROGRAMS / "batchkv-server", *flags).wait()

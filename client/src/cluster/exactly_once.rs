@@ -4,7 +4,7 @@ use super::execution::Execution;
 use super::group_sender::GroupSender;
 use super::group_sender::request::GroupRequest;
 use super::outbox::{Caller, filling_bytes};
-use super::remote_caller::{Consent, NOTICE_TIME, RemoteCaller};
+use super::remote_caller::RemoteCaller;
 use super::shared_group::{PartSender, SharedGroup};
 use super::wave_sender::WaveSender;
 use super::waves::wait_time_max;
@@ -14,6 +14,7 @@ use crate::api::options::Options;
 use crate::error::ConnectionError;
 use crate::net::connection::FinalCounts;
 use crate::net::connection_pool::ConnectionPool;
+use batchkv_protocol::interruptions::{NOTICE_TIME, Presence};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +89,7 @@ impl ExactlyOnce {
     async fn wait_for_forwarded(&self, execution: &Execution, ended: impl Future<Output = ()>) {
         let mut ended = pin!(ended);
         while timeout(NOTICE_TIME, &mut ended).await.is_err() {
-            if execution.consent() == Consent::Withdrawn {
+            if execution.presence() == Presence::Departed {
                 self.sender()
                     .abort_unless_answered_soon(execution.partitions());
                 return ended.await;

@@ -2,10 +2,11 @@
 
 use super::batch_split::{PartitionBatch, split};
 use super::memory_need::MemoryNeed;
-use super::remote_caller::{Consent, RemoteCaller};
+use super::remote_caller::RemoteCaller;
 use crate::api::answers::{AnswerSlot, Answers, RequestOutcomes};
 use crate::api::batch::Batch;
 use crate::error::ConnectionError;
+use batchkv_protocol::interruptions::Presence;
 use batchkv_protocol::{Partitioning, Refusal};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -80,9 +81,9 @@ impl Execution {
         self.parts.iter().map(|part| part.group_kind().partition)
     }
 
-    pub(super) fn consent(&self) -> Consent {
+    pub(super) fn presence(&self) -> Presence {
         let caller = self.remote_caller.as_ref();
-        caller.map_or(Consent::Given, |caller| caller.consent())
+        caller.map_or(Presence::Connected, |caller| caller.presence())
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -152,8 +153,8 @@ impl DuePart {
         is_left
     }
 
-    pub(super) fn consent(&self) -> Consent {
-        self.execution.consent()
+    pub(super) fn presence(&self) -> Presence {
+        self.execution.presence()
     }
 
     /// Whether the caller still waits for the answers.

@@ -1,8 +1,8 @@
 //! What a [`GroupSender`](super::GroupSender) sends: a group of operations on one partition, and what it needs.
 
-use super::remote_caller::Consent;
 use crate::api::options::Reads;
 use crate::wire::pipelined_request::PipelinedRequest;
+use batchkv_protocol::interruptions::Presence;
 use batchkv_protocol::{Ack, Answer};
 use std::time::Duration;
 
@@ -37,9 +37,9 @@ pub trait PartitionGroup: PipelinedRequest + Sized {
         true
     }
 
-    /// Whether the group may be sent or resent now.
-    fn consent(&self) -> Consent {
-        Consent::Given
+    /// The group is sent or resent only while its callers are connected.
+    fn presence(&self) -> Presence {
+        Presence::Connected
     }
 }
 

@@ -10,13 +10,13 @@ use super::group_sender::{GroupSender, SenderTask};
 use super::memory_need::MemoryNeed;
 use super::partition_group::{GroupRequirements, PartitionGroup};
 use super::partition_silence::PartitionSilence;
-use super::remote_caller::Consent;
 use crate::api::answers::RequestOutcomes;
 use crate::api::options::{Options, Reads};
 use crate::net::connection_pool::ConnectionPool;
 use crate::wire::operation_kind::{AnswerMismatch, OperationKind};
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};
 use batchkv_protocol::group_options::VERSION_BYTES;
+use batchkv_protocol::interruptions::Presence;
 use batchkv_protocol::{Answer, AnswerFrame, Freshness, Refusal, RequestWriter};
 use std::iter::repeat_n;
 use std::ops::Range;
@@ -214,9 +214,10 @@ impl PartitionGroup for SharedGroup {
         self.parts.iter().any(|part| part.due.is_wanted())
     }
 
-    fn consent(&self) -> Consent {
-        let consents = self.parts.iter().map(|part| part.due.consent());
-        consents.fold(Consent::Given, Ord::max)
+    /// The least certain presence among the callers of the group's batches.
+    fn presence(&self) -> Presence {
+        let presences = self.parts.iter().map(|part| part.due.presence());
+        presences.fold(Presence::Connected, Ord::max)
     }
 }
 
@@ -286,9 +287,9 @@ impl PipelinedRequest for SharedGroup {
         }
         // If a withdrawal has ended a group that certainly had no effect, the other parts are sent again without it.
         let is_regrouped = outcome.as_ref().is_err_and(|lost| lost.sent == 0)
-            && self.consent() == Consent::Withdrawn;
+            && self.presence() == Presence::Departed;
         let end = |mut part: GroupPart| {
-            if is_regrouped && part.due.consent() != Consent::Withdrawn && part.due.is_wanted() {
+            if is_regrouped && part.due.presence() != Presence::Departed && part.due.is_wanted() {
                 return Some(part.due);
             }
             let Range { start, end } = part.range;

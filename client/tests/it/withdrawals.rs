@@ -1,8 +1,9 @@
 //! Tests of forwarded batches whose callers withdraw them.
 
 use crate::cluster::connect;
-use batchkv_client::internal::cluster::remote_caller::{Consent, RemoteCaller};
+use batchkv_client::internal::cluster::remote_caller::RemoteCaller;
 use batchkv_client::protocol::Refusal;
+use batchkv_client::protocol::interruptions::Presence;
 use batchkv_client::{Answers, Batch, Client, Outcome};
 use batchkv_fakes::cluster::{Act, FakeCluster};
 use std::sync::Arc;
@@ -22,11 +23,11 @@ impl Caller {
 }
 
 impl RemoteCaller for Caller {
-    fn consent(&self) -> Consent {
+    fn presence(&self) -> Presence {
         if self.has_left.load(SeqCst) {
-            Consent::Withdrawn
+            Presence::Departed
         } else {
-            Consent::Given
+            Presence::Connected
         }
     }
 }

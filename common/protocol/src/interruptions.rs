@@ -13,10 +13,23 @@ pub const DEPARTURE_TEXT: &str = "the client has closed its connection, and this
                                   Unanswered requests are dropped, and their outcome is unknown";
 /// Time between two checks whether the client of a waiting request has departed.
 pub const DEPARTURE_CHECK_TIME: Duration = Duration::from_millis(20);
+/// After an interruption, the close of a departed client arrives and is noticed within this time.
+pub const NOTICE_TIME: Duration = Duration::from_millis(100);
 /// A longer gap between two heartbeats means that the process stood still. It lasts three heartbeats.
 const STANDSTILL_MIN: Duration = Duration::from_millis(300);
 /// The kernel queues connections and requests during a standstill. The server has read them within this time afterwards.
 const BACKLOG_TIME: Duration = Duration::from_secs(1);
+
+/// Whether a client's requests may still be executed, from the most certain case to the least.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Presence {
+    /// They may be executed.
+    Connected,
+    /// The member was just interrupted, and may not have noticed the client's close yet. Ask again after [`NOTICE_TIME`].
+    Uncertain,
+    /// The client has left, and may have written the same keys elsewhere since. Its requests must not be executed or resent.
+    Departed,
+}
 
 /// The member's event loop records its heartbeats here, and all connections read them.
 #[derive(Debug, Default)]
@@ -44,14 +57,20 @@ impl Interruptions {
 
     /// Whether a standstill or an isolation may have delayed a request that the server has had from `since` until `now`.
     #[must_use]
-    pub fn has_any(&self, since: Instant, now: Instant) -> bool {
+    pub fn may_have_delayed(&self, since: Instant, now: Instant) -> bool {
         self.has_backlog(since, now) || self.is_at_or_after(&self.isolated_micros, since)
     }
 
-    /// Whether a standstill may have delayed such a request, also while it waited in the kernel.
+    /// Whether a standstill may have delayed a request that the server has had from `since` until `now`, also in the kernel's queue.
     #[must_use]
     pub fn has_backlog(&self, since: Instant, now: Instant) -> bool {
         self.has_standstill(since.checked_sub(BACKLOG_TIME).unwrap_or(since), now)
+    }
+
+    /// Whether the member has stood still or was isolated between `since` and `now`.
+    #[must_use]
+    pub fn has_happened(&self, since: Instant, now: Instant) -> bool {
+        self.has_standstill(since, now) || self.is_at_or_after(&self.isolated_micros, since)
     }
 
     /// Whether a standstill has ended between `since` and `now`, even if the event loop has not run again yet.
@@ -94,23 +113,23 @@ mod tests {
         for millis in [0, 100, 200] {
             interruptions.record_heartbeat(at(millis), false);
         }
-        assert!(!interruptions.has_any(origin, at(450)));
+        assert!(!interruptions.may_have_delayed(origin, at(450)));
         assert!(interruptions.has_standstill(at(1000), at(1000)));
 
         interruptions.record_heartbeat(at(1000), false);
         assert!(interruptions.has_standstill(at(150), at(1050)));
         assert!(!interruptions.has_standstill(at(1010), at(1050)));
-        assert!(interruptions.has_any(at(1010), at(1050)));
+        assert!(interruptions.may_have_delayed(at(1010), at(1050)));
 
         for millis in (1100..=2200).step_by(100) {
             interruptions.record_heartbeat(at(millis), false);
         }
-        assert!(!interruptions.has_any(at(2010), at(2250)));
+        assert!(!interruptions.may_have_delayed(at(2010), at(2250)));
         interruptions.record_heartbeat(at(2300), true);
         assert!(interruptions.is_isolated());
         interruptions.record_heartbeat(at(2400), false);
         assert!(!interruptions.is_isolated());
-        assert!(interruptions.has_any(at(2010), at(2450)));
-        assert!(!interruptions.has_any(at(2350), at(2450)));
+        assert!(interruptions.may_have_delayed(at(2010), at(2450)));
+        assert!(!interruptions.may_have_delayed(at(2350), at(2450)));
     }
 }

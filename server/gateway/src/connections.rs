@@ -27,7 +27,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_health::server::HealthReporter;
 
-use crate::departure::{Departure, DepartureTest};
+use crate::departure::{DepartureCheck, DepartureWatch};
 use crate::fault::{Fault, FaultKind};
 use crate::grpc::{Services, end_health, report_health};
 use crate::http;
@@ -115,7 +115,7 @@ impl Gateway {
         })
     }
 
-    /// Serves a connection until it ends, and reports each read to `meter`. Only a member has a `departure_test`.
+    /// Serves a connection until it ends, and reports each read to `meter`. Only a member has a `departure_check`.
     pub fn serve(
         self: Arc<Self>,
         protocol: Protocol,
@@ -123,7 +123,7 @@ impl Gateway {
         peer: PeerAccess,
         share: MemoryShare,
         meter: ReadMeter,
-        departure_test: Option<DepartureTest>,
+        departure_check: Option<DepartureCheck>,
     ) -> SendFuture<'static, ()> {
         let stopping = self.stopping.subscribe();
         if *stopping.borrow() {
@@ -134,12 +134,11 @@ impl Gateway {
         let reservations = self.store.backend.reservation_factory();
         let memory = ConnectionMemory::new(share, reservations);
         let stream = MeteredStream::new(stream, meter, memory.sent_bytes.clone());
-        let departure_test = departure_test.filter(|_| protocol == Protocol::Http);
         let connection = Arc::new(Connection {
             peer,
             gateway: self,
             memory: memory.clone(),
-            departure: departure_test.map(|test| Departure::new(test, stream.stream.clone())),
+            departure: DepartureWatch::new(departure_check, stream.stream.clone()),
             requests: AtomicU64::new(0),
         });
         let store = connection.gateway.store.clone();
@@ -232,8 +231,7 @@ struct Connection {
     peer: PeerAccess,
     gateway: Arc<Gateway>,
     memory: Arc<ConnectionMemory>,
-    /// Only HTTP connections of a member have one.
-    departure: Option<Departure>,
+    departure: DepartureWatch,
     /// Number of requests so far.
     requests: AtomicU64,
 }
@@ -319,18 +317,9 @@ impl Connection {
         let memory = self.memory.begin_request(usize::MAX).await;
         let is_write = !request.method().is_safe();
         let request = request.map(|incoming| self.body(incoming, false, &memory));
-        let response = http::respond(request, &self.gateway.store);
+        let response = http::respond(request, &self.gateway.store, &self.departure);
         let response = RESERVATION.scope(memory.reservation.clone(), response);
-        let response = RIGHTS.scope(rights, response);
-        let response = match &self.departure {
-            Some(departure) if is_write => tokio::select! {
-                biased;
-                fault = departure.noticed() => http::fault_response(&fault, &Body::empty()),
-                response = response => response,
-            },
-            _ => response.await,
-        };
-        let (head, data) = response.into_parts();
+        let (head, data) = RIGHTS.scope(rights, response).await.into_parts();
         let response = match self
             .memory
             .count_until_sent(data, memory.reservation.clone())
@@ -351,12 +340,21 @@ impl Connection {
             Err(fault) => return Status::from(fault).into_http(),
         };
         let method = request.uri().path().rsplit('/').next();
-        let may_write = !matches!(method, Some("RawGet" | "RawKeys" | "RawScan"));
+        let is_write = matches!(
+            method,
+            Some("RawPut" | "RawDelete" | "RawUpdate" | "RawBatch")
+        );
         let request = request.map(|incoming| self.body(incoming, true, &memory));
         let mut reservation = memory.reservation.clone();
         let response =
             RESERVATION.scope(reservation.clone(), self.gateway.services.respond(request));
-        let response = RIGHTS.scope(rights, response).await;
+        let response = RIGHTS.scope(rights, response);
+        let response = if is_write {
+            let written = self.departure.unless_departed(response).await;
+            written.unwrap_or_else(|fault| Status::from(fault).into_http())
+        } else {
+            response.await
+        };
         // It holds the connection until the response is sent, see `unused_for`.
         let count = move |frame: Frame<Bytes>| match frame
             .into_data()
@@ -366,7 +364,7 @@ impl Connection {
             Ok(None) => {
                 let mut trailers = HeaderMap::new();
                 let _valid =
-                    Status::from(exhausted(may_write, self.backend())).add_header(&mut trailers);
+                    Status::from(exhausted(is_write, self.backend())).add_header(&mut trailers);
                 Frame::trailers(trailers)
             }
             Err(trailers) => trailers,

@@ -1,10 +1,10 @@
-//! Notices that the client of a waiting HTTP request has departed. hyper does not read meanwhile, and hides the socket.
-//!
-//! gRPC needs none of this, because a client cancels its calls by frames, which hyper always reads.
+//! Drops a write whose client has departed. hyper does not read while an HTTP request waits, and it hides the socket.
 
 use std::sync::{Mutex, PoisonError};
 
-use batchkv_client::protocol::interruptions::{DEPARTURE_CHECK_TIME, DEPARTURE_TEXT};
+use batchkv_client::protocol::interruptions::{
+    DEPARTURE_CHECK_TIME, DEPARTURE_TEXT, NOTICE_TIME, Presence,
+};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
@@ -12,31 +12,47 @@ use crate::fault::{Fault, FaultKind};
 use crate::metered_stream::SharedStream;
 
 /// Tells whether the peer has closed this socket around an [interruption](batchkv_client::protocol::interruptions) of the member.
-pub type DepartureTest = Box<dyn FnMut(&TcpStream) -> bool + Send>;
+pub type DepartureCheck = Box<dyn FnMut(&TcpStream) -> Presence + Send>;
 
-pub(crate) struct Departure {
-    test: Mutex<DepartureTest>,
+/// Watches one connection. Only a member has a check.
+pub(crate) struct DepartureWatch {
+    check: Option<Mutex<DepartureCheck>>,
     stream: SharedStream,
 }
 
-impl Departure {
-    pub(crate) fn new(test: DepartureTest, stream: SharedStream) -> Self {
-        Self {
-            test: Mutex::new(test),
-            stream,
-        }
+impl DepartureWatch {
+    pub(crate) fn new(check: Option<DepartureCheck>, stream: SharedStream) -> Self {
+        let check = check.map(Mutex::new);
+        Self { check, stream }
     }
 
-    /// Ready with the error for the request, as soon as its client has departed.
-    pub(crate) async fn noticed(&self) -> Fault {
-        while !self.has_happened() {
-            sleep(DEPARTURE_CHECK_TIME).await;
+    /// Runs `write`, unless the client departs first.
+    pub(crate) async fn unless_departed<T>(
+        &self,
+        write: impl Future<Output = T>,
+    ) -> Result<T, Fault> {
+        let Some(check) = &self.check else {
+            return Ok(write.await);
+        };
+        let presence = || {
+            let mut check = check.lock().unwrap_or_else(PoisonError::into_inner);
+            check(self.stream.lock().socket())
+        };
+        let mut current = presence();
+        if current == Presence::Uncertain {
+            sleep(NOTICE_TIME).await;
+            current = presence();
         }
-        Fault::new(FaultKind::Unknown, DEPARTURE_TEXT)
-    }
-
-    fn has_happened(&self) -> bool {
-        let mut test = self.test.lock().unwrap_or_else(PoisonError::into_inner);
-        test(self.stream.lock().socket())
+        let departure = async {
+            while current != Presence::Departed {
+                sleep(DEPARTURE_CHECK_TIME).await;
+                current = presence();
+            }
+        };
+        tokio::select! {
+            biased;
+            () = departure => Err(Fault::new(FaultKind::Unknown, DEPARTURE_TEXT)),
+            result = write => Ok(result),
+        }
     }
 }

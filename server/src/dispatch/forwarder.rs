@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 
-use super::caller::Caller;
+use super::forwarded_caller::ForwardedCaller;
 #[cfg(feature = "cluster")]
 use super::record_count::{count, retry};
 use super::value_budget::{AwaitedValues, BatchPart, ValueBudget};
@@ -53,10 +53,10 @@ impl Forwarder {
         })
     }
 
-    /// A caller that waits for a batch from now on, until it drops `presence`.
-    pub(super) fn caller(&self, presence: &Arc<impl Any + Send + Sync>) -> Arc<Caller> {
-        let presence = Arc::downgrade(presence);
-        Caller::new(presence, Arc::clone(&self.interruptions))
+    /// A caller that waits for a batch from now on, until it drops `token`.
+    pub(super) fn caller(&self, token: &Arc<impl Any + Send + Sync>) -> Arc<ForwardedCaller> {
+        let token = Arc::downgrade(token);
+        ForwardedCaller::new(token, Arc::clone(&self.interruptions))
     }
 
     /// The answers to a batch in which `count` operations return values.
@@ -65,8 +65,8 @@ impl Forwarder {
             count,
             bytes_each: 0,
         };
-        let presence = Arc::new(());
-        self.execute_awaiting(values, batch, self.caller(&presence))
+        let token = Arc::new(());
+        self.execute_awaiting(values, batch, self.caller(&token))
             .await
     }
 
@@ -75,7 +75,7 @@ impl Forwarder {
         self: &Arc<Self>,
         values: AwaitedValues,
         batch: Batch,
-        caller: Arc<Caller>,
+        caller: Arc<ForwardedCaller>,
     ) -> Answers {
         if batch.is_empty() {
             return Answers::default();
@@ -100,7 +100,7 @@ impl Forwarder {
         partition: u32,
         batch: Batch,
         bytes_each: usize,
-        caller: Arc<Caller>,
+        caller: Arc<ForwardedCaller>,
     ) -> Answers {
         let permits = self
             .values
@@ -120,7 +120,7 @@ impl Forwarder {
         answers
     }
 
-    async fn send(&self, batch: Batch, caller: Arc<Caller>) -> Answers {
+    async fn send(&self, batch: Batch, caller: Arc<ForwardedCaller>) -> Answers {
         let operations = batch.len();
         let client = match self.client().await {
             Ok(client) => client,

@@ -10,7 +10,7 @@
 //! Neither shows which kind of server this is.
 
 pub(crate) mod batch_executor;
-mod caller;
+mod forwarded_caller;
 mod forwarder;
 mod length_estimate;
 mod own_records;

@@ -14,7 +14,7 @@ use batchkv_protocol::SendBuffer;
 use batchkv_protocol::limits::{SOCKET_SEND_BYTES, SOCKET_UNSENT_BYTES};
 use batchkv_security::AccessControl;
 use nix::sys::resource::{Resource, getrlimit};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
@@ -23,6 +23,7 @@ use crate::budget::connection_limit::{ConnectionLimit, OpenConnection};
 use crate::budget::socket_buffer::{prepare_listener, prepare_unscaled_listener};
 use crate::native::protocol_error::write_error;
 use crate::net::admission::AcceptedConnection;
+use crate::net::keepalive::KEEPALIVE;
 use crate::net::listeners::ProtocolKind;
 use crate::net::threads::ConnectionThread;
 use crate::stats::{CloseReason, Stats};
@@ -31,13 +32,6 @@ use crate::stats::{CloseReason, Stats};
 const RETRY_TIME: Duration = Duration::from_millis(50);
 /// Time that a client gets to read the error when no file descriptor is left for the next client.
 const REJECT_TIME: Duration = Duration::from_millis(200);
-
-/// The kernel closes the connection of a vanished client after two minutes of silence. A client that is only quiet answers
-/// the probes.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(60))
-    .with_interval(Duration::from_secs(10))
-    .with_retries(6);
 
 /// Length of the queue of connections to accept. The kernel may allow fewer (net.core.somaxconn).
 const CONNECTIONS_WAITING_MAX: i32 = 4096;

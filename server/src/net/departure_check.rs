@@ -1,45 +1,84 @@
 //! Finds that a peer has departed: it has closed its connection around an [interruption](batchkv_protocol::interruptions) of this member.
 //!
 //! At other times the end of the input is no departure, because a peer may close only its own side and then read the answers.
+//!
+//! The close may be hidden in two ways:
+//!
+//! 1. It follows input that the peer's kernel could not deliver yet. So the first input after an interruption waits for it.
+//! 2. The cut also separates the member from the peer. So an isolated member probes the peers that wait for it.
 
+use std::mem::replace;
 use std::os::fd::AsFd;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use batchkv_protocol::interruptions::Interruptions;
+use batchkv_protocol::interruptions::{Interruptions, NOTICE_TIME, Presence};
 use nix::libc::POLLRDHUP;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::net::TcpStream;
 
+use super::keepalive::FastKeepalive;
+
+/// Linux retransmits the last input of a closed socket for about 100 s. So an older interruption cannot have delayed new input.
+const RETRANSMISSION_TIME: Duration = Duration::from_mins(2);
+
 /// One for each connection of a member.
 pub(crate) struct DepartureCheck {
     interruptions: Arc<Interruptions>,
-    /// The socket was open after all interruptions before this time.
-    checked_until: Instant,
+    /// The time of the last check, or of the accept.
+    checked_at: Instant,
+    /// Until this time the peer's close may still be under way.
+    uncertain_until: Option<Instant>,
+    fast_keepalive: Option<FastKeepalive>,
 }
 
 impl DepartureCheck {
     pub(crate) fn new(interruptions: Arc<Interruptions>) -> Self {
+        let now = Instant::now();
+        // The connection may have waited for the accept during a standstill.
+        let has_waited = interruptions.has_backlog(now, now);
         Self {
             interruptions,
-            checked_until: Instant::now(),
+            checked_at: now,
+            uncertain_until: has_waited.then(|| now + NOTICE_TIME),
+            fast_keepalive: None,
         }
     }
 
-    /// Whether the member is isolated now, and has not stood still.
-    pub(crate) fn is_only_isolated(&self) -> bool {
-        self.interruptions.is_isolated()
-            && !self
-                .interruptions
-                .has_backlog(self.checked_until, Instant::now())
+    /// Judges by the interruptions since the last check. Call it only while there are requests, because those may have been delayed.
+    /// It costs a system call only after an interruption.
+    #[inline]
+    pub(crate) fn check(&mut self, socket: &TcpStream) -> Presence {
+        let now = Instant::now();
+        let oldest = now.checked_sub(RETRANSMISSION_TIME);
+        let checked_at = replace(&mut self.checked_at, now);
+        let since = oldest.map_or(checked_at, |oldest| oldest.max(checked_at));
+        if let Some(keepalive) = self
+            .fast_keepalive
+            .take_if(|_| !self.interruptions.is_isolated())
+        {
+            keepalive.stop(socket);
+        }
+        if self.uncertain_until.is_none() && !self.interruptions.may_have_delayed(since, now) {
+            return Presence::Connected;
+        }
+        if is_input_closed(socket) {
+            return Presence::Departed;
+        }
+        if self.interruptions.has_happened(since, now) {
+            self.uncertain_until = Some(now + NOTICE_TIME);
+        }
+        self.uncertain_until.take_if(|until| *until <= now);
+        self.uncertain_until
+            .map_or(Presence::Connected, |_| Presence::Uncertain)
     }
 
-    /// This costs a system call only after an interruption.
-    #[inline]
-    pub(crate) fn has_departed(&mut self, socket: &TcpStream) -> bool {
-        let now = Instant::now();
-        let since = std::mem::replace(&mut self.checked_until, now);
-        self.interruptions.has_any(since, now) && is_input_closed(socket)
+    /// As [`check`](Self::check), for a peer that waits for answers. If it is unreachable during an isolation, it soon counts as departed.
+    pub(crate) fn check_waiting(&mut self, socket: &TcpStream) -> Presence {
+        if self.fast_keepalive.is_none() && self.interruptions.is_isolated() {
+            self.fast_keepalive = Some(FastKeepalive::start(socket));
+        }
+        self.check(socket)
     }
 }
 

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
 use batchkv_gateway::{
-    Backend, DepartureTest, Gateway, Protocol, ReadMeter, RequestReservation,
-    RequestReservationFactory, refuse,
+    Backend, Gateway, Protocol, ReadMeter, RequestReservation, RequestReservationFactory, refuse,
 };
 use batchkv_protocol::{Partitioning, Refusal};
 
@@ -174,14 +173,11 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
     let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());
     let meter: ReadMeter = Box::new(move |socket, bytes| buffer.received(socket, bytes));
     let gateway = context.gateway.clone();
-    let has_departed = context
-        .interruptions
-        .clone()
-        .map(|interruptions| -> DepartureTest {
-            let mut check = DepartureCheck::new(interruptions);
-            Box::new(move |socket| check.has_departed(socket))
-        });
+    let check = context.interruptions.clone().map(DepartureCheck::new);
+    let check = check.map(|mut check| -> batchkv_gateway::DepartureCheck {
+        Box::new(move |socket| check.check_waiting(socket))
+    });
     gateway
-        .serve(protocol, stream, peer, share, meter, has_departed)
+        .serve(protocol, stream, peer, share, meter, check)
         .await;
 }

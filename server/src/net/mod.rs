@@ -7,6 +7,7 @@ mod departure_check;
 pub(crate) mod dyn_executor;
 #[cfg(feature = "gateway")]
 pub(crate) mod gateway;
+mod keepalive;
 pub mod listeners;
 #[cfg(feature = "resp")]
 pub(crate) mod redis;

@@ -18,6 +18,7 @@ use hyper::header::{
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri};
 
+use crate::departure::DepartureWatch;
 use crate::fault::{Fault, FaultKind};
 use crate::operations;
 use crate::request_body::RequestBody;
@@ -30,9 +31,13 @@ const PREFIX: &str = "/v1/keys/";
 const LISTING: &str = "/v1/keys";
 
 /// Executes a request.
-pub(crate) async fn respond(request: Request<RequestBody>, store: &Store) -> Response<Bytes> {
+pub(crate) async fn respond(
+    request: Request<RequestBody>,
+    store: &Store,
+    departure: &DepartureWatch,
+) -> Response<Bytes> {
     let (head, mut body) = request.into_parts();
-    let executed = execute(head, &mut body, store).await;
+    let executed = execute(head, &mut body, store, departure).await;
     let mut response = executed.unwrap_or_else(|fault| fault_response(&fault, &body));
     // Otherwise a proxy may reuse a 200 or a 404 for a time of its own choice (RFC 9111, 4.2.2).
     response
@@ -70,6 +75,7 @@ async fn execute(
     head: Parts,
     body: &mut RequestBody,
     store: &Store,
+    departure: &DepartureWatch,
 ) -> Result<Response<Bytes>, Fault> {
     if head.uri.path() == LISTING {
         return list(&head, store).await;
@@ -103,7 +109,8 @@ async fn execute(
     let conditions = Conditions::checked(&head.headers)?;
     let value = value(body).await?;
     let update = update_of(&head.method, &query, &value)?;
-    records::write(store, &key, update, &conditions).await
+    let write = records::write(store, &key, update, &conditions);
+    departure.unless_departed(write).await?
 }
 
 /// The update that a request asks for, without its conditions.

@@ -1,51 +1,72 @@
 //! Ends a connection whose peer has [departed](crate::net::departure_check), before any more of its requests are executed.
 
-use batchkv_protocol::interruptions::{DEPARTURE_CHECK_TIME, DEPARTURE_TEXT};
-use tokio::io::Interest;
-use tokio::time::sleep;
+use batchkv_protocol::interruptions::{
+    DEPARTURE_CHECK_TIME, DEPARTURE_TEXT, NOTICE_TIME, Presence,
+};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
 
 use super::protocol::Protocol;
 use super::{Connection, ConnectionEnd};
+use crate::budget::buffers::InputBuffer as _;
+use crate::net::departure_check::DepartureCheck;
 use crate::net::dyn_executor::DynExecutor;
 
 impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
-    /// An isolated member still answers questions about itself. Its writes have to wait, so `await_session` drops them.
+    /// Checks the peer before its input is executed.
     #[inline]
-    pub(super) fn has_departed(&mut self) -> bool {
-        let check = self.departure_check.as_mut();
-        check.is_some_and(|check| {
-            !check.is_only_isolated() && check.has_departed(self.stream.socket())
-        })
+    pub(super) fn presence(&mut self) -> Presence {
+        if self.input.is_empty() && !self.session.has_pending() {
+            return Presence::Connected;
+        }
+        self.ask(DepartureCheck::check)
+    }
+
+    /// Reads on for a moment, because the peer's close may follow the input that has arrived.
+    #[cold]
+    pub(super) async fn has_departed_after_input(&mut self) -> bool {
+        // Our own library resets the connection, and a reset overtakes the input.
+        if !P::IS_PIPELINED {
+            return false;
+        }
+        let has_ended = timeout(NOTICE_TIME, self.read_ahead_to_end()).await.is_ok();
+        has_ended || self.ask(DepartureCheck::check) == Presence::Departed
     }
 
     /// Waits until the session has further answers, unless the peer departs first.
     pub(super) async fn await_session(&mut self) -> Result<(), ConnectionEnd> {
         let completed = self.session.completed();
-        let Some(check) = &mut self.departure_check else {
+        if self.departure_check.is_none() {
             completed.await;
             return Ok(());
-        };
-        let socket = self.stream.socket();
-        let departure = async {
-            // This interest ignores unread input, and is ready when the peer has closed or reset its side.
-            let _failed_socket_is_closed = socket.ready(Interest::PRIORITY).await;
-            while !check.has_departed(socket) {
-                sleep(DEPARTURE_CHECK_TIME).await;
-            }
-        };
+        }
         tokio::select! {
             biased;
             () = completed => Ok(()),
-            () = departure => Err(self.drop_requests()),
+            () = self.await_departure() => Err(self.drop_requests()),
         }
+    }
+
+    async fn await_departure(&mut self) {
+        loop {
+            sleep(DEPARTURE_CHECK_TIME).await;
+            match self.ask(DepartureCheck::check_waiting) {
+                Presence::Departed => return,
+                Presence::Uncertain if self.has_departed_after_input().await => return,
+                Presence::Uncertain | Presence::Connected => {}
+            }
+        }
+    }
+
+    #[inline]
+    fn ask(&mut self, check: fn(&mut DepartureCheck, &TcpStream) -> Presence) -> Presence {
+        let departure_check = self.departure_check.as_mut();
+        departure_check.map_or(Presence::Connected, |it| check(it, self.stream.socket()))
     }
 
     /// A peer that still reads learns why its requests get no answers.
     #[cold]
     pub(super) fn drop_requests(&mut self) -> ConnectionEnd {
-        if self.is_clean() {
-            return ConnectionEnd::PeerClosed;
-        }
         P::write_error(DEPARTURE_TEXT, &mut self.output);
         ConnectionEnd::Departed
     }

@@ -109,6 +109,19 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         }
     }
 
+    /// Ready at the end of the input, or when the socket fails. At the limit it waits for ever. Cancelling it loses nothing.
+    pub(super) async fn read_ahead_to_end(&mut self) {
+        while self.session.may_read_ahead()
+            && let Some(chunk) = self.ahead.unfilled(&self.context.budget)
+        {
+            match self.stream.read(&mut chunk.bytes[chunk.end..]).await {
+                Ok(0) | Err(_) => return,
+                Ok(count) => chunk.end += count,
+            }
+        }
+        std::future::pending().await
+    }
+
     async fn read_until_writable(&mut self) -> Result<(), ConnectionEnd> {
         let time_limit = self.context.time_limit;
         let has_long_output = self.has_long_output();

@@ -4,49 +4,49 @@ use std::any::Any;
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use batchkv_client::internal::cluster::remote_caller::{Consent, NOTICE_TIME, RemoteCaller};
-use batchkv_protocol::interruptions::Interruptions;
+use batchkv_client::internal::cluster::remote_caller::RemoteCaller;
+use batchkv_protocol::interruptions::{Interruptions, NOTICE_TIME, Presence};
 
 /// A caller withdraws its batch if it leaves, and the member was [interrupted](batchkv_protocol::interruptions) since the batch began.
 #[derive(Debug)]
-pub(super) struct Caller {
-    /// Anything that the caller owns until it leaves.
-    presence: Weak<dyn Any + Send + Sync>,
+pub(super) struct ForwardedCaller {
+    /// A weak reference to an object of the caller. The caller has left once that object is dropped.
+    token: Weak<dyn Any + Send + Sync>,
     began: Instant,
     interruptions: Arc<Interruptions>,
 }
 
-impl Caller {
+impl ForwardedCaller {
     pub(super) fn new(
-        presence: Weak<dyn Any + Send + Sync>,
+        token: Weak<dyn Any + Send + Sync>,
         interruptions: Arc<Interruptions>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            presence,
+            token,
             began: now(),
             interruptions,
         })
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        self.presence.strong_count() > 0
+        self.token.strong_count() > 0
     }
 }
 
-impl RemoteCaller for Caller {
-    fn consent(&self) -> Consent {
+impl RemoteCaller for ForwardedCaller {
+    fn presence(&self) -> Presence {
         let now = now();
-        if !self.interruptions.has_any(self.began, now) {
-            return Consent::Given;
+        if !self.interruptions.may_have_delayed(self.began, now) {
+            return Presence::Connected;
         }
         if !self.is_waiting() {
-            return Consent::Withdrawn;
+            return Presence::Departed;
         }
         let recently = now.checked_sub(NOTICE_TIME).unwrap_or(now);
         if self.interruptions.has_standstill(recently, now) {
-            return Consent::Uncertain;
+            return Presence::Uncertain;
         }
-        Consent::Given
+        Presence::Connected
     }
 }
 
