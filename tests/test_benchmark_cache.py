@@ -12,6 +12,7 @@ import pytest
 from logged_servers import Servers
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, RUN_SECS_MAX, programs_absent, run
 
+from bench.launcher.command_line.asked_settings import is_running_cache
 from bench.launcher.study.stores_study import servers as stores
 
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
@@ -29,7 +30,7 @@ def test_misses_are_filled_also_after_sizes_have_shifted(name: str, tmp_path: Pa
             with socket.create_connection(("127.0.0.1", next(iter(store.processes)))) as connection:
                 connection.sendall(b"CONFIG SET maxmemory 4mb maxmemory-policy allkeys-lru\r\n")
                 assert connection.recv(5) == b"+OK\r\n"
-        for words in (("--value-bytes", "3000"), ("--value-bytes", "5000", "--key-prefix", "b", "--ttl", "1h")):
+        for words in (("--value-bytes", "3000"), ("--value-bytes", "5000", "--key-prefix", "b", "--ttl", "1h", "--overwrite")):
             said = run("batchkv-client", *store.words[:2], *CACHE, *words, "--output", tmp_path)
             summary = json.loads((tmp_path / "summary.json").read_text())
             assert f"hit rate {100 * summary['hit_rate']:.2f} %" in said
@@ -65,3 +66,8 @@ def test_the_runs_of_a_study_on_one_running_cache_have_their_own_keys(servers: S
     done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     hit_rates = [json.loads(path.read_text())["hit_rate"] for path in tmp_path.rglob("client-*/summary.json")]
     assert len(hit_rates) >= 2 and max(hit_rates) < 0.05, done.stdout + done.stderr
+
+
+def test_a_cache_on_kubernetes_outlives_a_run_too() -> None:
+    assert is_running_cache(["--kubernetes", "kubectl --namespace kv", "--cache"])
+    assert not is_running_cache(["--local", "--cache"])

@@ -5,24 +5,28 @@ from __future__ import annotations
 import os
 import pty
 import signal
+import socket
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from logged_servers import LONE_MEMBER, Servers
 from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, Launcher, run
+from test_target_refusals import MEMCACHED, REDIS, store
 
 from bench.launcher.study.stores_study import servers as stores
 
 CLIENT = PROGRAMS / "batchkv-client"
 SHORT = ("--records", "100", "--operations", "100", "--tasks", "2", "--batch-size", "64")
 FINDING = "that no benchmark wrote; the first is the key"
+EVICTION = "the store evicts records when it is full"
 
 
 def refusal(*words: str) -> str:
     """The error output of a run without a terminal that refuses to start. It is empty if the run succeeds."""
     done = subprocess.run([CLIENT, *SHORT, *words], input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
-    assert done.returncode == (2 if FINDING in done.stderr else 0), done.stdout + done.stderr
+    assert done.returncode == (2 if FINDING in done.stderr or EVICTION in done.stderr else 0), done.stdout + done.stderr
     return done.stderr
 
 
@@ -63,6 +67,7 @@ def test_a_script_is_refused_but_not_for_the_values_of_earlier_runs(servers: Ser
         ("17", "mine", "--no-load --mix delete=1", True),
         ("17", "mine", "--no-load --workload C --no-verify", False),
         ("17", "mine", "--cache --no-verify", True),
+        ("17", "mine", "--cache --workload C --no-verify", True),
         ("70000", "mine", "--records 70001", True),
         ("70000", "mine", "--records 70000", False),
         ("65535", "mine", "--workload D", True),
@@ -216,3 +221,66 @@ def test_a_no_ends_a_study_and_a_yes_outlasts_the_idle_connections(servers: Serv
     subprocess.run(["redis-cli", "-u", url, "CLIENT", "KILL", "TYPE", "normal"], check=True)
     os.write(user, b"y\n")
     assert client.wait(RUN_SECS_MAX) == 0
+
+
+def check_eviction_guard(address: tuple[str, str], store_a_record: Callable[[], object]) -> None:
+    """The store has 20 to 64 MiB. Its own earlier records do not stop a run, and nor do others if the run's records fit beside them."""
+    large = (*address, "--key-prefix", "b:", "--cache", "--records", "2000", "--value-bytes", "50000", "--warmup-secs", "0")
+    for _ in range(2):
+        assert refusal(*large) == ""
+    store_a_record()
+    said = refusal(*large)
+    assert EVICTION in said and "than the run's are 1." in said and "--overwrite" in said
+    assert refusal(*address, "--key-prefix", "small:", "--warmup-secs", "0") == ""
+    assert refusal(*large, "--overwrite") == ""
+
+
+@pytest.mark.parametrize("is_cluster", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_a_run_does_not_make_batchkv_evict_other_records(servers: Servers, is_cluster: bool) -> None:
+    flags = ("--max-memory", "64MiB", "--when-full", "evict")
+    server = servers.three("--partitions", 2, *flags)[0] if is_cluster else servers.start(*flags)
+
+    def store_a_record() -> None:
+        server.ask("SET", "session", "mine")
+        if is_cluster:
+            run("batchkv-admin", "--hosts", server.host, "verify")
+
+    check_eviction_guard(("--hosts", server.host), store_a_record)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("scheme", "command", "write"),
+    [
+        ("redis", f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", b"SELECT 2\r\nSET session mine\r\nQUIT\r\n"),
+        ("memcached", MEMCACHED, b"set session 0 0 4\r\nmine\r\nquit\r\n"),
+    ],
+)
+def test_a_run_does_not_make_another_cache_evict_other_records(tmp_path: Path, scheme: str, command: str, write: bytes) -> None:
+    with store(command, tmp_path) as address:
+
+        def store_a_record() -> None:
+            with socket.create_connection(tuple(address.split(":")), RUN_SECS_MAX) as connection:
+                connection.sendall(write)
+                connection.makefile().read()
+
+        check_eviction_guard(("--target", f"{scheme}://{address}"), store_a_record)
+
+
+@pytest.mark.full
+def test_a_store_that_the_launcher_starts_keeps_the_records_in_its_files(real: Launcher, servers: Servers, tmp_path: Path) -> None:
+    server = servers.start("--data-dir", tmp_path / "data")
+    server.ask("SET", "17", "seventeen")
+    server.kill()
+    words = ("--local", "--no-plots", "--store", "batchkv-resp", "--server-args", f"--data-dir {tmp_path}/data", *SHORT)
+    done = real.run(*words)
+    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, done.stdout + done.stderr
+    assert real.run(*words, "--overwrite").returncode == 0
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["batchkv-resp", "redis", "memcached", "etcd"])
+def test_a_new_store_that_the_launcher_starts_is_not_read_first(real: Launcher, name: str) -> None:
+    """No client could read so many keys."""
+    done = real.run("--local", "--no-plots", "--store", name, *SHORT, "--cache", "--records", str(10**12), "--warmup-secs", "0")
+    assert done.returncode == 0, done.stdout + done.stderr

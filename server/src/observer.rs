@@ -144,6 +144,10 @@ impl<X: Executor> ObservedExecutor for X {
         StoreState {
             records: snapshot.usage.records,
             memory_bytes: snapshot.usage.memory_bytes,
+            bytes_until_eviction: self
+                .evictor()
+                .and(self.max_memory_bytes())
+                .map(|max_bytes| self.free_memory_bytes(max_bytes)),
             is_disk_full: snapshot.disk_refusal == Some(Refusal::DiskFull),
             full_disks: snapshot.full_disks.clone().unwrap_or_default(),
             shortages,

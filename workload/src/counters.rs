@@ -6,8 +6,11 @@ pub(crate) const COUNTERS_MAX: u64 = 10_000_000;
 /// The record of counter 0. Inserts never reach it.
 pub const FIRST_RECORD: u64 = 1 << 47;
 /// The value at which each counter begins, as text. A counter has no checksum, so only its size tells it from a user's number.
-pub const START_TEXT: &[u8] = b"7000000000000";
-const START: u64 = 7_000_000_000_000;
+pub const START_TEXT: &str = "7000000000000";
+const START: u64 = match u64::from_str_radix(START_TEXT, 10) {
+    Ok(number) => number,
+    Err(_) => panic!("START_TEXT is a number"),
+};
 /// No run increments one counter so often.
 const INCREMENTS_MAX: u64 = 1 << 38;
 /// The first byte of a counter's key, after the workload's prefix.

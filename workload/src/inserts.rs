@@ -21,8 +21,8 @@ pub struct Inserts {
     acknowledged: u64,
     early: VecDeque<bool>,
     /// No record from here on is inserted.
-    end: u64,
-    has_reached_end: bool,
+    limit: u64,
+    has_reached_limit: bool,
 }
 
 impl Inserts {
@@ -36,27 +36,27 @@ impl Inserts {
             sent: 0,
             acknowledged: 0,
             early: VecDeque::new(),
-            end: u64::MAX,
-            has_reached_end: false,
+            limit: u64::MAX,
+            has_reached_limit: false,
         }
     }
 
-    /// Keeps all inserts below the record `end`, which must lie beyond the worker's first insert.
-    pub fn limit(&mut self, end: u64) {
-        self.end = end;
+    /// Keeps all inserts below the record `limit`, which must lie beyond the worker's first insert.
+    pub fn limit(&mut self, limit: u64) {
+        self.limit = limit;
     }
 
     /// Whether an insert has met the [limit](Self::limit). The run then no longer has its workload.
     pub fn has_reached_limit(&self) -> bool {
-        self.has_reached_end
+        self.has_reached_limit
     }
 
     /// The next record to insert. At the limit it is the worker's first insert again.
     #[inline]
     pub fn next_record(&mut self) -> u64 {
         let record = self.record(self.sent);
-        if record >= self.end {
-            self.has_reached_end = true;
+        if record >= self.limit {
+            self.has_reached_limit = true;
             return self.first;
         }
         self.sent += 1;

@@ -182,7 +182,8 @@ fn measure(
     if has_no_arguments() {
         config.overwrite = Overwrite::Never;
     }
-    let (mut output, alone) = (config.output.clone(), config.position.clients == 1);
+    let mut output = config.output.clone();
+    let alone = config.position.clients == 1;
     if let Some(dir) = &output {
         prepare(dir, config.records_histories())
             .map_err(|error| ConfigError::output(dir, &error))?;

@@ -24,4 +24,4 @@ def is_running_cache(flags: list[str]) -> bool:
         asked = asked_settings(flags)
     except UsageError:  # A run reports that itself, and the report of a finished study does not need the file.
         asked = label_with_quoted(flags)
-    return asked.get("cache") == "true" and bool({"target", "hosts"} & asked.keys())
+    return asked.get("cache") == "true" and bool({"target", "hosts", "kubernetes"} & asked.keys())

@@ -18,8 +18,8 @@ def hidden(text: str) -> str:
     return _PASSWORD_ALONE.sub(r"\1***@", _PASSWORD.sub(r"\1***@", text))
 
 
-def private(command: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    """A client's command without its words that have passwords, and the variables that carry them: see common/cli/src/private_words.rs."""
+def passwords_to_environment(command: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """The command without its words that have passwords, and the variables that carry them: see common/cli/src/private_words.rs."""
     words = list(command)
     variables: dict[str, str] = {}
     for index, word in enumerate(command):

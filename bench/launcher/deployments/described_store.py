@@ -138,9 +138,10 @@ class DescribedStore(Deployment):
         """Whether an open port is the runner's only sign that a server is ready."""
         return self.has_members
 
-    def runner_flags(self, site: Site, store: StoreDescription) -> list[str]:
+    def runner_flags(self, site: Site, store: StoreDescription, restarts: int = 0) -> list[str]:
         """The flags of `batchkv-client run-store` that servers and bridges share."""
-        allows_public = label_of(self.config.client_args).get("allow-public") == "true"
+        # The first start has checked the addresses. That check takes a second on a public node, which would delay an event.
+        allows_public = restarts > 0 or label_of(self.config.client_args).get("allow-public") == "true"
         return ["--ready-secs", str(store.ready_secs), "--scratch", site.store_directory, *(["--allow-public"] if allows_public else [])]
 
     def server(self, sites: list[Site], hosts: Sequence[str], index: int, restarts: int = 0) -> Program:
@@ -149,7 +150,7 @@ class DescribedStore(Deployment):
         store = self.description_of(index)
         given = [word.replace(RESULTS_PLACEHOLDER, site.store_results) for word in self.config.server_args]
         command = [*site.wrapper, site.binary, "run-store", *self.address_flags([hosts[index]])]
-        command += self.runner_flags(site, store)
+        command += self.runner_flags(site, store, restarts)
         command += ["--only-listens"] if self.only_listens else []
         command += ["--resources-file", f"{site.directory}/{again(restarts)}resources-{site.node.name}.csv"]
         command += ["--", *store.words(self.placeholders(sites, hosts, index))]

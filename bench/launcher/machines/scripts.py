@@ -10,7 +10,7 @@ import re
 import shlex
 from collections.abc import Iterable, Sequence
 
-from bench.launcher.common.passwords import private
+from bench.launcher.common.passwords import passwords_to_environment
 from bench.launcher.programs.queries import FAILURE_VARIABLE
 
 # With this variable, each of several clients appends a histogram to the line of each second.
@@ -63,7 +63,7 @@ def run_program(command: tuple[str, ...], directory: str, clock_file: str) -> st
     Each line of standard input names a signal to send to the command. After STOP, the script prints SUSPENDED once the
     kernel shows the command as stopped.
     """
-    words, private_variables = private(command)
+    words, private_variables = passwords_to_environment(command)
     variables = {HISTOGRAMS_VARIABLE: "1", FAILURE_VARIABLE: "1", CLOCK_VARIABLE: clock_file} | private_variables
     assignments = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables.items())
     return _script(f"""\

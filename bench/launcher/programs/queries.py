@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bench.launcher.common.errors import LaunchError, UsageError
 from bench.launcher.common.flag_words import Settings
-from bench.launcher.common.passwords import private
+from bench.launcher.common.passwords import passwords_to_environment
 
 # With this variable a failing program prints a line that begins with the mark: see common/cli/src/failure.rs.
 FAILURE_VARIABLE = "BATCHKV_PRINT_FAILURE"
@@ -86,7 +86,7 @@ def failure_of(line: str) -> dict[str, str] | None:
 
 
 def _run(program: Path, *words: str) -> subprocess.CompletedProcess[str]:
-    public_words, variables = private(words)
+    public_words, variables = passwords_to_environment(words)
     environment = os.environ | variables | {FAILURE_VARIABLE: "1"}
     try:
         return subprocess.run([program, *public_words], capture_output=True, text=True, check=False, env=environment)

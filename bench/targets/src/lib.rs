@@ -25,6 +25,7 @@
 
 mod access;
 mod address;
+mod contents;
 mod contract;
 mod control_frames;
 mod endpoint;
@@ -47,6 +48,7 @@ mod update;
 
 pub use access::FAILOVER_TIME;
 pub use address::StoreAddress;
+pub use contents::{CacheUsage, Contents};
 pub use contract::{Diagnosis, Occasion};
 pub use fault_plan::{FaultPlan, RECOVERY_TIME, SILENCE_LIMIT};
 pub use pipe::MemberInUse;

@@ -10,6 +10,7 @@ use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, PartitionM
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::access::{FAILOVER_TIME, REOPEN_PAUSE, StoreAccess};
+use crate::contents::Contents;
 use crate::pipe::DriverLink;
 use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
@@ -93,16 +94,17 @@ pub(crate) async fn check<P: StoreProtocol>(
     Ok(warnings)
 }
 
-/// See [`Target::is_empty`](crate::Target::is_empty). It has connections of its own, because a store may hang up at the question.
-pub(crate) async fn is_empty<P: StoreProtocol>(target: Arc<TargetState>) -> Result<bool, Fault> {
+/// See [`Target::contents`](crate::Target::contents). It has connections of its own, because a store may hang up at the question.
+pub(crate) async fn contents<P: StoreProtocol>(
+    target: Arc<TargetState>,
+) -> Result<Contents, Fault> {
+    let mut servers = Vec::new();
     for mut server in target.access.open_or_search::<P>().await? {
         let host = server.stream.host.clone();
-        let question = server.protocol.is_empty(&mut server.stream);
-        if !target.access.in_time::<P, _>(&host, question).await? {
-            return Ok(false);
-        }
+        let question = server.protocol.contents(&mut server.stream);
+        servers.push(target.access.in_time::<P, _>(&host, question).await?);
     }
-    Ok(true)
+    Ok(Contents::of_servers(servers))
 }
 
 /// See [`Target::connect`](crate::Target::connect).

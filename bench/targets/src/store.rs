@@ -12,6 +12,7 @@ use batchkv_security::SecureStream;
 use tokio::io::{AsyncRead, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::contents::Contents;
 use crate::endpoint::Endpoint;
 use crate::run_settings::RunSettings;
 use crate::traffic;
@@ -250,13 +251,11 @@ pub(crate) trait StoreProtocol: Clone + Send + Sync + 'static {
         store: &mut StoreStream,
     ) -> impl Future<Output = Result<StoreStatus, Fault>> + Send;
 
-    /// Whether the server confirms that it has no record.
-    fn is_empty(
+    /// What the server holds, as far as it tells that.
+    fn contents(
         &mut self,
-        _store: &mut StoreStream,
-    ) -> impl Future<Output = Result<bool, Fault>> + Send {
-        async { Ok(false) }
-    }
+        store: &mut StoreStream,
+    ) -> impl Future<Output = Result<Contents, Fault>> + Send;
 
     /// What a user should know before a run, as sentences with their cure. Fails if the run is not possible.
     fn warnings(

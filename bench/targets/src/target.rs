@@ -13,6 +13,7 @@ use tokio::time::sleep;
 
 use crate::access::StoreAccess;
 use crate::address::StoreAddress;
+use crate::contents::Contents;
 use crate::contract::{Diagnosis, Occasion};
 use crate::options::Options;
 use crate::pipe::{MemberInUse, Pipe};
@@ -119,9 +120,10 @@ impl Target {
         self.state.access.options.has_joining_option()
     }
 
-    /// Whether each server of the store confirms that it has no record. A store that cannot tell counts as not empty.
-    pub async fn is_empty(&self) -> bool {
-        (self.address.kind.is_empty)(Arc::clone(&self.state)).await == Ok(true)
+    /// What the store's servers hold. Nothing is known of a store that fails at the question.
+    pub async fn contents(&self) -> Contents {
+        let asked = (self.address.kind.contents)(Arc::clone(&self.state));
+        asked.await.unwrap_or_default()
     }
 
     /// Tries the rules of docs/your-store.md that the occasion asks for. `id` makes the cases' keys unique.

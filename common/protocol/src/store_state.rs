@@ -1,7 +1,7 @@
 //! The state of a server's store, for operators. It travels as a setting of a [`DetailedStatus`], which cannot get more fields.
 //!
 //! ```text
-//! store_state := records=N memory_bytes=N disk_full=0|1 { full_disk=SERVER } { " \nfull " TEXT | " \nwaiting " TEXT }
+//! store_state := records=N memory_bytes=N disk_full=0|1 [ bytes_until_eviction=N ] { full_disk=SERVER } { " \nfull " TEXT | " \nwaiting " TEXT }
 //! ```
 //!
 //! A reader skips unknown words and lines.
@@ -18,6 +18,8 @@ pub struct StoreState {
     pub records: u64,
     /// Their memory.
     pub memory_bytes: u64,
+    /// Present if the server evicts records: the memory that it can fill before that.
+    pub bytes_until_eviction: Option<u64>,
     /// Whether its disk has no space for more records.
     pub is_disk_full: bool,
     /// The ids of all such servers in its cluster.
@@ -37,6 +39,10 @@ impl StoreState {
             self.records,
             self.memory_bytes,
             u8::from(self.is_disk_full)
+        );
+        text.extend(
+            self.bytes_until_eviction
+                .map(|bytes| format!(" bytes_until_eviction={bytes}")),
         );
         text.extend(self.full_disks.iter().map(|id| format!(" full_disk={id}")));
         text.extend(self.shortages.iter().map(|it| format!(" \nfull {it}")));
@@ -66,6 +72,7 @@ impl StoreState {
             match (name, number.parse()) {
                 ("records", Ok(records)) => state.records = records,
                 ("memory_bytes", Ok(bytes)) => state.memory_bytes = bytes,
+                ("bytes_until_eviction", Ok(bytes)) => state.bytes_until_eviction = Some(bytes),
                 ("disk_full", Ok(flag)) => state.is_disk_full = flag != 0,
                 ("full_disk", Ok(id)) => state.full_disks.push(id),
                 _ => {}
@@ -84,6 +91,7 @@ mod tests {
         let state = StoreState {
             records: 7,
             memory_bytes: 9,
+            bytes_until_eviction: Some(5),
             is_disk_full: true,
             full_disks: vec![1, 3],
             shortages: vec!["one shortage".into(), "another one".into()],

@@ -266,10 +266,10 @@ pub(crate) struct RunArgs {
     /// Key style: decimal or user
     #[arg(long, value_name = "STYLE", default_value_t, help_heading = help::WORKLOAD)]
     pub(super) keys: KeyStyle,
-    /// Begins every key with this text, like bench:, so that the run leaves a store's other keys alone
+    /// Begins every key with this text, like bench:, so that the run writes none of a store's other keys
     #[arg(long, value_name = "TEXT", help_heading = help::WORKLOAD)]
     pub(super) key_prefix: Option<batchkv_workload::KeyPrefix>,
-    /// Gives up whatever the run's keys hold. Without it, a run that finds values that no benchmark wrote asks at a terminal,
+    /// Lets the run replace values that no benchmark wrote, and make a cache evict them. Without it, such a run asks at a terminal,
     /// and else refuses to start
     #[arg(long, help_heading = help::WORKLOAD)]
     pub(super) overwrite: bool,

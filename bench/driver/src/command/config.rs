@@ -475,8 +475,7 @@ fn allows_stale_members(args: &RunArgs) -> Result<bool, ConfigError> {
 }
 
 fn overwrite(args: &RunArgs) -> Overwrite {
-    // A store that the launcher has just started has none of the user's records.
-    if args.overwrite || args.store_name.is_some() {
+    if args.overwrite {
         Overwrite::Always
     } else {
         Overwrite::Ask

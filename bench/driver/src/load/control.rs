@@ -208,7 +208,7 @@ async fn follow_commands(
             },
             Some(_) = tasks.running.join_next() => if tasks.running.is_empty() && !tasks.repeat_failed_steps() {
                 let found = mem::take(&mut worker.stats.borrow_mut().user_records);
-                if found.count > 0 {
+                if found.count > 0 || found.of_benchmark > 0 {
                     worker.send(Message::UserRecords(found));
                 }
                 report_progress(worker, &tasks);

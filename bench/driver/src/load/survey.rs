@@ -13,13 +13,15 @@ const BATCH_BYTES: f64 = 128_000.0;
 /// Only the run's own batches may be longer.
 const BATCH_SIZE_MAX: usize = 1024;
 
-/// Records whose values no benchmark wrote.
+/// Records whose values no benchmark wrote, and the number of the others.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct UserRecords {
     pub(crate) count: u64,
     pub(crate) lowest: Option<u64>,
     /// Present if some records count only because the store did not show them.
     pub(crate) read_failure: Option<String>,
+    /// The records with a value of an earlier run.
+    pub(crate) of_benchmark: u64,
 }
 
 impl UserRecords {
@@ -27,7 +29,7 @@ impl UserRecords {
         self.merge(Self {
             count: 1,
             lowest: Some(record),
-            read_failure: None,
+            ..Self::default()
         });
     }
 
@@ -38,6 +40,7 @@ impl UserRecords {
 
     pub(crate) fn merge(&mut self, other: Self) {
         self.count += other.count;
+        self.of_benchmark += other.of_benchmark;
         self.read_failure = self.read_failure.take().or(other.read_failure);
         self.lowest = self.lowest.into_iter().chain(other.lowest).min();
     }
@@ -52,8 +55,8 @@ pub(crate) fn overwrites_records(config: &Config) -> bool {
         Kind::CompareAndSet,
         Kind::Delete,
     ];
-    // A check of histories ends with puts.
-    config.load || config.watch_list.is_some() || writes.into_iter().any(has)
+    // A check of histories ends with puts, and a cache's misses cause puts.
+    config.load || config.cache || config.watch_list.is_some() || writes.into_iter().any(has)
 }
 
 /// Gets in a request. With the batches of a run for latencies, the survey of a distant store would take minutes.

@@ -12,7 +12,7 @@ use batchkv_report::formats::server_report::ServerReport;
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_report::verdict::Delays;
-use batchkv_targets::Target;
+use batchkv_targets::{CacheUsage, Contents, Target};
 use batchkv_telemetry::{Container, ThreadTimes, machine};
 
 use super::delay_samples::DelaySampler;
@@ -306,13 +306,36 @@ impl Snapshots {
         Some((allowed, (used_secs(after) - used_secs(before)) / secs))
     }
 
-    /// Whether every server has told at the first look that it has no record.
-    pub(crate) fn were_servers_empty(&self) -> bool {
-        let is_empty =
-            |said: &Option<ServerStatus>| said.as_ref().is_some_and(|it| it.records == Some(0));
-        self.looks
-            .first()
-            .is_some_and(|look| look.servers.iter().all(is_empty))
+    /// What batchkv's servers held at the first look.
+    pub(crate) fn first_contents(&self) -> Contents {
+        let Some(look) = self.looks.first() else {
+            return Contents::default();
+        };
+        let of_server = |said: &Option<ServerStatus>| {
+            let state = said.as_ref()?.store_state.as_ref()?;
+            Some(Contents {
+                first_keys: (state.records == 0).then(Vec::new),
+                cache: state.bytes_until_eviction.map(|free_bytes| CacheUsage {
+                    records: state.records,
+                    free_bytes,
+                }),
+            })
+        };
+        let servers = look
+            .servers
+            .iter()
+            .map(|said| of_server(said).unwrap_or_default());
+        let mut contents = Contents::of_servers(servers.collect());
+        // Each record of a cluster counts on several servers.
+        let mut said = look.servers.iter().flatten();
+        if let Some(cluster) = said.find_map(|status| status.told.cluster.as_ref())
+            && let Some(cache) = &mut contents.cache
+        {
+            let copies = u64::from(cluster.replicas).clamp(1, look.servers.len() as u64);
+            cache.records /= copies;
+            cache.free_bytes /= copies;
+        }
+        contents
     }
 
     /// The first report of each server; `None` unless all servers answered.

@@ -46,8 +46,8 @@ pub(super) struct ServerStatus {
     pub(super) told: DetailedStatus,
     /// `None` if the server does not name its threads.
     threads: Option<ThreadTimes>,
-    /// `None` if the server does not tell how many records it has.
-    pub(super) records: Option<u64>,
+    /// Only batchkv's own protocol tells it.
+    pub(super) store_state: Option<StoreState>,
 }
 
 /// Whether an address belongs to this machine, independently of the process that listens on it.
@@ -147,7 +147,7 @@ pub(super) async fn status(lines: &StatusLines) -> Option<ServerStatus> {
     let mut settings = details.settings.iter();
     let thread_times = settings.find(|(name, _)| name == THREAD_TIMES_SETTING);
     last.threads = thread_times.map(|(_, text)| ThreadTimes::from_text(text));
-    last.records = StoreState::of(&details).map(|state| state.records);
+    last.store_state = StoreState::of(&details);
     let is_figure = |name: &str| [THREAD_TIMES_SETTING, STORE_STATE_SETTING].contains(&name);
     last.told.settings.retain(|(name, _)| !is_figure(name));
     Some(last)

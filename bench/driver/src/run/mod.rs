@@ -6,6 +6,7 @@ mod closing;
 mod connecting;
 pub(crate) mod contract;
 pub(crate) mod end_signals;
+mod eviction_risk;
 mod interruption;
 mod interval_aggregator;
 mod meeting;

@@ -9,21 +9,27 @@ use nix::unistd::{getpgrp, tcgetpgrp};
 use tokio::sync::oneshot;
 
 use super::Run;
+use super::eviction_risk::{SurveyedKeys, endangered_records};
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
 use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
-const CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite gives up the values.";
+const OVERWRITE_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite replaces these values.";
+const EVICTION_CURE: &str =
+    "Use an empty store, or fewer --records. With --overwrite the store may evict its records.";
 
 /// The run has ended before its first write, because of this finding.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}. The benchmark did not start, and wrote no record.\n{CURE}")]
-pub(crate) struct OverwriteRefused(String);
+#[error("{finding}. The benchmark did not start, and wrote no record.\n{cure}")]
+pub(crate) struct OverwriteRefused {
+    finding: String,
+    cure: &'static str,
+}
 
 impl OverwriteRefused {
     pub(crate) fn report(&self) {
-        let details = [("finding", self.0.as_str()), ("cure", CURE)];
+        let details = [("finding", self.finding.as_str()), ("cure", self.cure)];
         batchkv_cli::failure::report("overwrite-refused", &self.to_string(), &details);
     }
 }
@@ -33,19 +39,20 @@ impl Run {
     /// When the run must not write.
     pub(super) async fn guard_user_records(&mut self) -> anyhow::Result<()> {
         let has_consent = self.config.overwrite == Overwrite::Always;
-        if !has_consent {
-            self.survey().await;
-        }
-        let lowest = self.lowest_finding_of_clients().await;
-        let Some(record) = lowest.filter(|_| !has_consent) else {
+        let keys = if has_consent { 0 } else { self.survey().await };
+        let danger = self.danger(keys).await;
+        let Some(danger) = danger.filter(|_| !has_consent) else {
             return Ok(());
         };
-        let finding = self.finding(record);
         let Some(mut terminal) = terminal().filter(|_| self.config.overwrite == Overwrite::Ask)
         else {
-            bail!(OverwriteRefused(finding));
+            bail!(danger);
         };
-        write!(terminal, "{finding}.\n{CURE}\nOverwrite? [y/N] ")?;
+        write!(
+            terminal,
+            "{}.\n{}\nOverwrite? [y/N] ",
+            danger.finding, danger.cure
+        )?;
         let answer = self.read_answer().await?;
         if !answer.ends_with('\n') {
             writeln!(terminal)?;
@@ -59,6 +66,39 @@ impl Run {
             self.connect().await?;
         }
         Ok(())
+    }
+
+    /// What the run would destroy, after a survey of this many `keys`. All clients get the same verdict.
+    async fn danger(&mut self, keys: u64) -> Option<OverwriteRefused> {
+        if let Some(record) = self.lowest_finding_of_clients().await {
+            return Some(OverwriteRefused {
+                finding: self.finding(record),
+                cure: OVERWRITE_CURE,
+            });
+        }
+        // The barrier has no sum, so the greatest share stands for each client's.
+        let greatest_share = self
+            .greatest_of_clients(self.user_records.of_benchmark)
+            .await?;
+        let surveyed = SurveyedKeys {
+            count: keys,
+            of_benchmark: greatest_share * u64::from(self.config.position.clients),
+        };
+        let cache = if keys > 0 {
+            self.contents().await.cache
+        } else {
+            None
+        };
+        let record_bytes = self.config.spec.record_bytes();
+        let own = cache.and_then(|cache| endangered_records(cache, surveyed, record_bytes));
+        let others = self.greatest_of_clients(own.unwrap_or(0)).await?;
+        (others > 0).then(|| OverwriteRefused {
+            finding: format!(
+                "the store evicts records when it is full, and this run may fill it; its records at other keys than the run's are {}",
+                grouped(others)
+            ),
+            cure: EVICTION_CURE,
+        })
     }
 
     /// No client gets past this barrier, and so none writes, before all have surveyed their shares.

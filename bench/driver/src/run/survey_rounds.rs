@@ -5,6 +5,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use batchkv_targets::Contents;
 use batchkv_workload::Kind;
 use batchkv_workload::counters::FIRST_RECORD;
 
@@ -17,43 +18,61 @@ use crate::load::survey::overwrites_records;
 const ROUND_KEYS_MIN: u64 = 1 << 16;
 /// Each round doubles up to this size, since the workers hold a list of its keys.
 const ROUND_KEYS_MAX: u64 = 1 << 21;
-/// The survey reads this many times as many keys as the inserts should need, or reads this many times as long as they should take.
+/// The read-ahead stops at this multiple of the expected inserts, or of their expected time, whichever comes first.
 const INSERT_MARGIN: f64 = 4.0;
+/// The keys of the client's own tests of a store have this text.
+const TEST_KEY_TEXT: &str = "batchkv-";
 
 impl Run {
-    /// Leaves its findings in `user_records`.
-    pub(super) async fn survey(&mut self) {
+    /// Leaves its findings in `user_records`. Returns the number of keys that all clients together read, unless they find a value.
+    pub(super) async fn survey(&mut self) -> u64 {
         let spec = self.config.spec.clone();
         let has_inserts = spec.mix().share(Kind::Insert) > 0.0;
         let overwrites = overwrites_records(&self.config);
-        if !(overwrites || has_inserts || spec.counters() > 0) || self.is_store_empty().await {
-            return;
+        if !(overwrites || has_inserts || spec.counters() > 0) || !self.may_have_records().await {
+            return 0;
         }
         self.progress.begin(Activity::Survey, Instant::now());
+        let mut keys = spec.counters();
         if overwrites {
-            self.read_in_rounds(0..spec.records(), None).await;
+            keys += self.read_in_rounds(0..spec.records(), None).await;
         }
         let counters = FIRST_RECORD..FIRST_RECORD + spec.counters();
         self.read_in_rounds(counters, None).await;
         if has_inserts {
             let end = self.read_ahead_of_inserts().await;
+            keys += end - spec.records();
             // A user who agrees to overwrite the finding has given up the other keys, too.
             if self.user_records.count == 0 {
                 self.broadcast(Command::LimitInserts(end));
             }
         }
+        keys
     }
 
-    async fn is_store_empty(&self) -> bool {
+    /// A running store must prove that it is empty. One that the launcher has started must show a record, for example from its files.
+    async fn may_have_records(&self) -> bool {
+        if self.config.started_store.is_none() {
+            let keys = self.contents().await.first_keys;
+            return keys.is_none_or(|keys| !keys.is_empty());
+        }
+        // A store that does not even tell its name may not survive further questions.
+        if !self.outcome.snapshots.settings(0).contains_key("store") {
+            return false;
+        }
+        let keys = self.contents().await.first_keys.unwrap_or_default();
+        keys.iter().any(|key| !key.contains(TEST_KEY_TEXT))
+    }
+
+    pub(super) async fn contents(&self) -> Contents {
         if !self.config.has_targets() {
-            return self.outcome.snapshots.were_servers_empty();
+            return self.outcome.snapshots.first_contents();
         }
+        let mut servers = Vec::new();
         for target in &self.config.targets {
-            if !target.is_empty().await {
-                return false;
-            }
+            servers.push(target.contents().await);
         }
-        true
+        Contents::of_servers(servers)
     }
 
     /// Returns the first record that was not read.
@@ -83,7 +102,7 @@ impl Run {
     }
 
     /// Reads this client's share of `records`, unless a finding or the time limit comes first. Returns the first record that was not
-    /// read. Each round has a multiple of the number of clients, so a client's share does not depend on where the rounds end.
+    /// read. A round's number of keys is a multiple of the number of clients, so each client reads the keys that it will insert.
     async fn read_in_rounds(&mut self, records: Range<u64>, time_limit: Option<Duration>) -> u64 {
         let began = Instant::now();
         let clients = u64::from(self.config.position.clients);

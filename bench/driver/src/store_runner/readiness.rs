@@ -19,6 +19,8 @@ const NOTICE_TIME: Duration = Duration::from_secs(3);
 const SILENCE_TIME_MIN: Duration = Duration::from_millis(1500);
 /// Shorter than the target's own time limit, whose message suspects a wrong port.
 const CHECK_TIME: Duration = Duration::from_millis(2500);
+/// A port for metrics or debugging may open after the main one. So a node with a public address is checked again after this time.
+const LATE_PORTS_TIME: Duration = Duration::from_secs(1);
 const CURE: &str = "make it listen on the {address} and {port} of its command";
 
 /// A store that has ended leaves this much time for the probe that was under way.
@@ -73,7 +75,17 @@ pub(super) async fn wait(
     if args.allow_public {
         return Ok(());
     }
-    // The store has no password, so any stranger who reaches it can use it.
+    check_private(args.noun())?;
+    if address_unless_public("0.0.0.0:0", Some("")).is_err() {
+        sleep(LATE_PORTS_TIME).await;
+        check_private(args.noun())?;
+    }
+    Ok(())
+}
+
+/// # Errors
+/// When strangers can reach a port of the store. It has no password, so they could use it.
+fn check_private(noun: &str) -> anyhow::Result<()> {
     let cure = "make it listen only on its {address}, or add --allow-public";
     for listener in listening_addresses(&Descendants::now()?.ids) {
         if let Err(reason) = address_unless_public(&listener.to_string(), Some(cure)) {

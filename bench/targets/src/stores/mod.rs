@@ -7,6 +7,7 @@ pub(crate) mod redis;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::contents::Contents;
 use crate::contract::{self, Diagnosis, Occasion};
 use crate::features;
 use crate::pipe::{BoxFuture, DriverLink};
@@ -34,7 +35,7 @@ pub(crate) struct StoreKind {
     pub(crate) check_options: fn(&[String]) -> Result<(), String>,
     pub(crate) check: fn(Arc<TargetState>) -> BoxFuture<Checked>,
     pub(crate) ping: fn(Arc<TargetState>) -> BoxFuture<Result<(), Fault>>,
-    pub(crate) is_empty: fn(Arc<TargetState>) -> BoxFuture<Result<bool, Fault>>,
+    pub(crate) contents: fn(Arc<TargetState>) -> BoxFuture<Result<Contents, Fault>>,
     pub(crate) try_contract: TryContract,
     pub(crate) first_unsupported: fn(Arc<TargetState>) -> BoxFuture<Option<String>>,
     pub(crate) choose_member: AwaitServer,
@@ -51,7 +52,7 @@ const fn kind<P: StoreProtocol>() -> StoreKind {
         check_options: |options| P::new(options).map(drop),
         check: |target| Box::pin(session::check::<P>(target)),
         ping: |target| Box::pin(async move { target.access.ping::<P>().await }),
-        is_empty: |target| Box::pin(session::is_empty::<P>(target)),
+        contents: |target| Box::pin(session::contents::<P>(target)),
         try_contract: |target, occasion, id, warn| {
             Box::pin(
                 async move { contract::diagnose::<P>(&target.access, occasion, id, warn).await },

@@ -260,7 +260,7 @@ impl Encoder {
             (StepKind::Load, _) if !has_value => {
                 let mut unfilled = frame.put(partition, epoch, wire_key(key), START_TEXT.len());
                 if let Some(counter) = &mut unfilled {
-                    counter.copy_from_slice(START_TEXT);
+                    counter.copy_from_slice(START_TEXT.as_bytes());
                 }
                 unfilled
             }

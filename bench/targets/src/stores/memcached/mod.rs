@@ -14,6 +14,7 @@ use batchkv_protocol::{Answer, Counters, Operation, Refusal};
 use self::questions::{
     NAME, ask_logged_in, ask_statistics, fault, is_error, is_old, statistics, text_line,
 };
+use crate::contents::{CacheUsage, Contents};
 use crate::endpoint::Endpoint;
 use crate::run_settings::RunSettings;
 use crate::store::{
@@ -229,6 +230,21 @@ impl StoreProtocol for Memcached {
                 evicted: count("evictions"),
                 expired: count("expired_unfetched"),
             }),
+        })
+    }
+
+    async fn contents(&mut self, store: &mut StoreStream) -> Result<Contents, Fault> {
+        let told = ask_statistics(store, STATS).await?;
+        let number = |name: &str| told.get(name)?.parse::<u64>().ok();
+        let usage = || {
+            Some(CacheUsage {
+                records: number("curr_items")?,
+                free_bytes: number("limit_maxbytes")?.saturating_sub(number("bytes")?),
+            })
+        };
+        Ok(Contents {
+            first_keys: None,
+            cache: usage(),
         })
     }
 

@@ -29,6 +29,7 @@ use self::optional::{MGET, MSET, PING, WAIT, ask_optional};
 use self::replies::{Command, ExpectedReplies, WAIT_MILLIS, confirmed};
 use self::slots::Slots;
 use self::value::{Value, ask, put_head, put_word};
+use crate::contents::Contents;
 use crate::endpoint::Endpoint;
 use crate::run_settings::RunSettings;
 use crate::store::{Fault, Parsed, Redirect, Reply, StoreProtocol, StoreStatus, StoreStream};
@@ -331,8 +332,8 @@ impl StoreProtocol for Redis {
         Ok(status)
     }
 
-    async fn is_empty(&mut self, store: &mut StoreStream) -> Result<bool, Fault> {
-        status::is_empty(store).await
+    async fn contents(&mut self, store: &mut StoreStream) -> Result<Contents, Fault> {
+        status::contents(store).await
     }
 
     fn threads(&self) -> u32 {

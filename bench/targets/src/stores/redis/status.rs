@@ -6,6 +6,7 @@ use batchkv_protocol::Counters;
 
 use super::optional::{CONFIG_GET, INFO_ALL, TIME, ask_optional};
 use super::value::{Value, ask};
+use crate::contents::{CacheUsage, Contents, FIRST_KEYS};
 use crate::store::{Fault, Removed, StoreStatus, StoreStream};
 
 /// Names and values.
@@ -36,7 +37,7 @@ const KEYDB_FIELD: &str = "mvcc_depth";
 const WITHOUT_MAIN_THREAD: [&str; 2] = ["Dragonfly", "KeyDB"];
 const MICROS_PER_SEC: u64 = 1_000_000;
 /// An empty store may answer `SCAN` with a page for each of its partitions.
-const EMPTY_PAGES_MAX: usize = 256;
+const PAGES_MAX: usize = 256;
 
 /// The number of replicas that are connected to a primary; `None` if the store does not tell it.
 pub(super) async fn replicas(store: &mut StoreStream) -> Result<Option<u64>, Fault> {
@@ -45,24 +46,56 @@ pub(super) async fn replicas(store: &mut StoreStream) -> Result<Option<u64>, Fau
     Ok(lines.find_map(|line| line.strip_prefix("connected_slaves:")?.parse().ok()))
 }
 
-/// Asks by `SCAN`, because some stores answer `DBSIZE` and `INFO` with an old count. A store without `INFO` is not asked: it is a proxy
-/// or unfinished, and may not survive the command.
-pub(super) async fn is_empty(store: &mut StoreStream) -> Result<bool, Fault> {
-    if product(&fields(&ask_optional(store, INFO_ALL, &[]).await?)).is_none() {
-        return Ok(false);
+/// A store without `INFO` gets no `SCAN`: it is a proxy or unfinished, and may not survive the command.
+pub(super) async fn contents(store: &mut StoreStream) -> Result<Contents, Fault> {
+    let info = ask_optional(store, INFO_ALL, &[]).await?;
+    let info = fields(&info);
+    if product(&info).is_none() {
+        return Ok(Contents::default());
     }
+    Ok(Contents {
+        cache: cache_usage(&info),
+        first_keys: first_keys(store).await?,
+    })
+}
+
+fn cache_usage(info: &BTreeMap<&str, &str>) -> Option<CacheUsage> {
+    let number = |name: &str| info.get(name)?.parse::<u64>().ok();
+    let max_bytes = number("maxmemory").filter(|bytes| *bytes > 0)?;
+    if *info.get("maxmemory_policy")? == "noeviction" {
+        return None;
+    }
+    // A database's line is `db0:keys=7,expires=0`.
+    let keys = |line: &&str| {
+        line.strip_prefix("keys=")?
+            .split(',')
+            .next()?
+            .parse::<u64>()
+            .ok()
+    };
+    Some(CacheUsage {
+        records: info.values().filter_map(keys).sum(),
+        free_bytes: max_bytes.saturating_sub(number("used_memory")?),
+    })
+}
+
+/// Only `SCAN` proves that a store is empty, because some stores answer `DBSIZE` and `INFO` with an old count.
+async fn first_keys(store: &mut StoreStream) -> Result<Option<Vec<String>>, Fault> {
+    let count = FIRST_KEYS.to_string();
     let mut cursor = "0".to_owned();
-    for _ in 0..EMPTY_PAGES_MAX {
-        let page = ask(store, &["SCAN", &cursor]).await?;
-        match page.items() {
-            [Value::Text(next), Value::List(keys)] if keys.is_empty() => cursor.clone_from(next),
-            _ => return Ok(false),
-        }
-        if cursor == "0" {
-            return Ok(true);
+    let mut found = Vec::new();
+    for _ in 0..PAGES_MAX {
+        let page = ask(store, &["SCAN", &cursor, "COUNT", &count]).await?;
+        let [Value::Text(next), Value::List(keys)] = page.items() else {
+            break;
+        };
+        cursor.clone_from(next);
+        found.extend(keys.iter().map(|key| key.text().to_owned()));
+        if cursor == "0" || found.len() >= FIRST_KEYS {
+            return Ok(Some(found));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// The names and values in a reply to `INFO`.

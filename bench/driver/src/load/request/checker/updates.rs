@@ -108,7 +108,9 @@ impl Checker {
             let mut stats = self.worker.stats.borrow_mut();
             if step.is(StepKind::LeftoverGet) {
                 stats.leftover.get_or_insert(step.record());
-            } else if !survey::is_of_benchmark(&self.worker.spec, step.record(), value) {
+            } else if survey::is_of_benchmark(&self.worker.spec, step.record(), value) {
+                stats.user_records.of_benchmark += 1;
+            } else {
                 stats.user_records.add(step.record());
             }
             return;
