@@ -23,7 +23,11 @@ pub(crate) const HAS_DUPLICATES: u64 = 8;
 /// These two bits are states, too: the sender's disk is too full for puts, or too full even for deletes.
 pub(crate) const DISK_IS_FULL: u64 = 16;
 pub(crate) const LOG_IS_FULL: u64 = 32;
-// The values 4,096 and 8,192 hold the sender's `DurabilityLevel`.
+const _: () = assert!(
+    (FEATURES | HAS_DUPLICATES | DISK_IS_FULL | LOG_IS_FULL)
+        & batchkv_protocol::control::FEATURES_DURABILITY
+        == 0
+);
 
 /// One server's announcement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -224,13 +224,26 @@ fn reset(
     from: u64,
     accept_data_loss: bool,
 ) -> anyhow::Result<String> {
+    let mut restarted = Vec::new();
+    let mut failures = Vec::new();
     for &partition in partitions {
         let reset = OperatorRequest::ResetPartition {
             partition,
             from,
             accept_data_loss,
         };
-        done(admin_connection::to_any(hosts)?, reset)?;
+        match admin_connection::to_any(hosts).and_then(|link| done(link, reset)) {
+            Ok(_) => restarted.push(partition),
+            Err(error) => failures.push(format!("{error:#}")),
+        }
+    }
+    if !failures.is_empty() {
+        failures.dedup();
+        if !restarted.is_empty() {
+            let restarted = text_output::named("partition", &restarted);
+            failures.push(format!("only {restarted} restarted on server {from}"));
+        }
+        bail!("{}", failures.join("\n"));
     }
     let partitions = counted(partitions.len() as u64, "partition");
     Ok(format!(

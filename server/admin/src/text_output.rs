@@ -168,18 +168,18 @@ fn not_on_disks(mixed: &MixedStorage) -> String {
     if mixed.partitions_at_risk.is_empty() {
         return String::new();
     }
-    let partitions: Vec<_> = mixed
-        .partitions_at_risk
-        .iter()
-        .map(u32::to_string)
-        .collect();
-    let servers: Vec<_> = mixed.servers_in_memory.iter().map(u64::to_string).collect();
     format!(
-        "\nno majority on disks: partition {}. A crash of all servers can lose their records; restart server {} with --data-dir, \
-         one after the other",
-        partitions.join(", "),
-        servers.join(", ")
+        "\nno majority on disks: {}. A crash of all servers can lose their records; restart {} with --data-dir, one after the other",
+        named("partition", &mixed.partitions_at_risk),
+        named("server", &mixed.servers_in_memory)
     )
+}
+
+/// A list after its noun, as in "server 2" or "servers 2, 3".
+pub(crate) fn named(noun: &str, numbers: &[impl ToString]) -> String {
+    let plural = if numbers.len() == 1 { "" } else { "s" };
+    let numbers: Vec<_> = numbers.iter().map(ToString::to_string).collect();
+    format!("{noun}{plural} {}", numbers.join(", "))
 }
 
 /// Names the servers whose memory is full, and the cures.

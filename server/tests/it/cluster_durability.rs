@@ -93,6 +93,6 @@ fn a_cluster_in_memory_takes_any_server_and_its_status_names_partitions_without_
     wait_until("the status never names the partitions", || {
         let shown = shown();
         shown.contains("4 partitions without a majority on disks")
-            && shown.contains("no majority on disks: partition 0, 1, 2, 3.")
+            && shown.contains("no majority on disks: partitions 0, 1, 2, 3.")
     });
 }

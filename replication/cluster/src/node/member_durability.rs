@@ -1,7 +1,8 @@
 //! Keeps a cluster as durable as its founders chose. This module has no I/O.
 //!
 //! 1. The cluster has the level of its oldest member that has announced one. A member with a disk keeps its id across restarts, so
-//!    the oldest members are the founders, or servers that were admitted at their level.
+//!    the oldest members are the founders, or servers that were admitted at their level. If most members are more durable, their
+//!    level counts, so that a slip in one command line does not lower the cluster's.
 //! 2. A new server must have at least that level. Otherwise partitions would move to servers that lose them in a crash.
 //! 3. A member without a disk is a new server after each restart. So a server may also join at the level that the last member at its
 //!    address had. That lets the operator restart a cluster that is mixed already, without making it any less durable.
@@ -81,10 +82,16 @@ impl MemberDurability {
     }
 
     fn cluster_level(&self, directory: &Directory) -> DurabilityLevel {
-        let older = self.others.values().filter(|it| it.server < self.me);
-        let members = older.filter(|it| directory.server(it.server).is_some());
-        let levels = members.filter_map(|it| Some((it.server, it.level?)));
-        levels.min().map_or(self.own, |(_, level)| level)
+        let members = self
+            .others
+            .values()
+            .filter(|it| directory.server(it.server).is_some());
+        let others = members.filter_map(|it| Some((it.server, it.level?)));
+        let mut levels: Vec<_> = others.chain([(self.me, self.own)]).collect();
+        let oldest = levels.iter().min().map_or(self.own, |(_, level)| *level);
+        levels.sort_by_key(|(_, level)| *level);
+        let (_, of_majority) = levels[(levels.len() - 1) / 2];
+        oldest.max(of_majority)
     }
 }
 
@@ -142,15 +149,37 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_member_sets_the_level_whichever_member_decides() {
-        let mut directory = directory(3);
-        let mut third = MemberDurability::new(3, Synced);
-        assert_eq!(lowest_admitted(&third, &directory, "new"), Some(Synced));
-        third.receive(&directory, 2, Unsynced.features());
-        third.receive(&directory, 1, Memory.features());
-        assert_eq!(lowest_admitted(&third, &directory, "new"), Some(Memory));
+    fn the_oldest_member_or_the_majority_sets_the_level_whichever_member_decides() {
+        for (levels, lowest) in [
+            ([Synced, Memory, Memory], Synced),
+            ([Memory, Memory, Synced], Memory),
+            ([Memory, Synced, Synced], Synced),
+            ([Unsynced, Synced, Synced], Synced),
+            ([Memory, Unsynced, Synced], Unsynced),
+        ] {
+            let directory = directory(3);
+            for (me, own) in (1..).zip(levels) {
+                let mut members = MemberDurability::new(me, own);
+                for (server, level) in (1..).zip(levels).filter(|(server, _)| *server != me) {
+                    members.receive(&directory, server, level.features());
+                }
+                assert_eq!(
+                    lowest_admitted(&members, &directory, "new"),
+                    Some(lowest),
+                    "{levels:?} at {me}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_dropped_member_no_longer_sets_the_level() {
+        let mut directory = directory(2);
+        let mut second = MemberDurability::new(2, Synced);
+        second.receive(&directory, 1, Memory.features());
+        assert_eq!(lowest_admitted(&second, &directory, "new"), Some(Memory));
         drop_server(&mut directory, 1);
-        assert_eq!(lowest_admitted(&third, &directory, "new"), Some(Unsynced));
+        assert_eq!(lowest_admitted(&second, &directory, "new"), Some(Synced));
     }
 
     #[test]

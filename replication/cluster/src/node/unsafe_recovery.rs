@@ -55,7 +55,7 @@ impl ClusterView<'_> {
     }
 
     /// The voters of a partition's group, as far as this server knows: according to the last leader, else to the live replica with the
-    /// longest log. Without both, the directory's wanted servers count, unless all of them live and have reported that they lack data.
+    /// longest log. If neither is known, they are the directory's wanted servers, or none if all of those are alive and report no data.
     pub(super) fn voters_of(&self, partition: u32) -> Vec<u64> {
         let Some(wanted) = self.directory.partitions().get(partition as usize) else {
             return Vec::new();
@@ -74,8 +74,9 @@ impl ClusterView<'_> {
             return longest.voters;
         }
         // The directory replaces dead servers with live ones, but those get no data while the partition has no leader.
-        let is_empty = |id: &u64| self.is_alive(*id) && self.replica_on(*id, partition).is_some();
-        if wanted.replicas.iter().all(is_empty) {
+        let has_reported_no_data =
+            |id: &u64| self.is_alive(*id) && self.replica_on(*id, partition).is_some();
+        if wanted.replicas.iter().all(has_reported_no_data) {
             return Vec::new();
         }
         wanted.replicas.clone()

@@ -247,7 +247,9 @@ impl Scaler {
             let deadline = Instant::now() + JOIN_TIMEOUT;
             while up(&self.look()?).count() <= up(&before).count() {
                 if Instant::now() > deadline {
-                    bail!("the server does not serve after {JOIN_TIMEOUT:?}");
+                    bail!(
+                        "the server does not serve after {JOIN_TIMEOUT:?}: see its log; flags for TLS and users belong in --server-args"
+                    );
                 }
                 sleep(LOOK_TIME / 4);
             }

@@ -1,6 +1,7 @@
 //! The command line of a new server.
 
 use std::path::PathBuf;
+use std::slice;
 
 use batchkv_protocol::ClusterStatus;
 
@@ -20,7 +21,7 @@ impl StartCommand {
     /// The flags of a server that listens at `address` and joins `cluster`.
     ///
     /// # Errors
-    /// When no member tells its settings.
+    /// When a member does not tell its settings.
     pub(super) fn flags(
         &self,
         address: &str,
@@ -29,9 +30,13 @@ impl StartCommand {
         let seeds: Vec<_> = up(cluster).map(|server| server.address.clone()).collect();
         let fixed = ["--cluster", "--listen", address, "--join", &seeds.join(",")];
         let mut flags = fixed.map(str::to_owned).to_vec();
-        // The oldest member comes first, and its durability is the cluster's.
-        let oldest = admin_connection::to_any(&seeds)?.details()?;
-        if let Some(sync) = sync_policy(&oldest)
+        let mut members = Vec::new();
+        for seed in &seeds {
+            members.push(admin_connection::to_any(slice::from_ref(seed))?.details()?);
+        }
+        // No cluster refuses a server that is as durable as its most durable member.
+        let policies = members.iter().filter_map(sync_policy);
+        if let Some(sync) = policies.max_by_key(|policy| (*policy == "always", *policy != "none"))
             && !self.may_name_a_directory()
         {
             flags
@@ -47,7 +52,7 @@ impl StartCommand {
     }
 }
 
-/// A relative path that no member uses: a server's id is never below the number in the name of its directory.
+/// A relative path. Its number exceeds every member's id, so no member uses it. The directory of a drained server may be reused.
 fn new_directory(cluster: &ClusterStatus) -> String {
     let highest_id = cluster.servers.iter().map(|server| server.id).max();
     let number = highest_id.unwrap_or(0) + 1;

@@ -484,6 +484,23 @@ fn commands_are_sent_by_name() {
 }
 
 #[test]
+fn a_reset_goes_on_after_a_refusal_and_names_the_partitions_that_it_has_restarted() {
+    let cluster = start(FEATURE_CLUSTER, |request| {
+        Control::OperatorAnswer(match request {
+            OperatorRequest::Status => OperatorAnswer::status(status()),
+            OperatorRequest::ResetPartition { partition: 1, .. } => OperatorAnswer::Refused {
+                reason: "partition 1 has a leader".to_owned(),
+            },
+            _ => OperatorAnswer::Done,
+        })
+    });
+    let line = format!("--hosts {cluster} reset-partition 0 1 2 --from 12 --accept-data-loss");
+    let said = complaint(&Vec::from_iter(line.split(' ')), 1);
+    assert!(said.contains("partition 1 has a leader"), "{said}");
+    assert!(said.contains("only partitions 0, 2 restarted"), "{said}");
+}
+
+#[test]
 fn a_server_outside_a_cluster_differs_from_an_unreachable_one() {
     let outside = start(0, |_| Control::CountersRequest);
     let said = complaint(&["--hosts", &outside, "pause-moves"], 1);
