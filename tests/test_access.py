@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 import ssl
 import stat
@@ -59,15 +60,25 @@ def test_a_directory_with_other_files_keeps_its_mode_and_so_do_they(servers: Ser
     assert open_to_others(shared) == [shared, shared / "notes.txt"]
 
 
+def test_links_below_a_data_directory_are_not_followed(servers: Servers, tmp_path: Path) -> None:
+    outside = tmp_path / "outside"
+    outside.mkdir(mode=0o755)
+    (tmp_path / "data/lsm").mkdir(parents=True)
+    (tmp_path / "data/lsm/link").symlink_to(outside)
+    servers.start("--data-dir", tmp_path / "data").kill()
+    assert open_to_others(outside) == [outside]
+
+
 @pytest.mark.parametrize("flag", ["--stats-file", "--resources-file"])
 def test_a_server_replaces_only_its_own_tables(servers: Servers, tmp_path: Path, flag: str) -> None:
     table = tmp_path / "table.csv"
     for _ in range(2):
         servers.start(flag, table).kill()
-    table.write_text("mine\n")
+    mine = "unix_time,temperature\n1,20\n"
+    table.write_text(mine)
     command = ["timeout", "60", PROGRAMS / "batchkv-server", "--listen=127.0.0.1:0", flag, table]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (done.returncode, table.read_text()) == (1, "mine\n") and str(table) in done.stderr
+    assert (done.returncode, table.read_text()) == (1, mine) and str(table) in done.stderr
 
 
 @pytest.fixture
@@ -114,10 +125,32 @@ def test_a_cluster_with_users_takes_no_server_without_them(servers: Servers, tmp
     servers.start("--cluster", "--join", changing.host)
 
 
-def test_a_token_makes_its_file_private(tmp_path: Path) -> None:
+@pytest.mark.parametrize("flags", [(), LONE_MEMBER], ids=["single", "member"])
+def test_a_restart_does_not_forget_the_users(servers: Servers, tmp_path: Path, flags: tuple) -> None:
+    keys = Keys(tmp_path / "keys")
+    data = ("--data-dir", tmp_path / "data", *flags)
+    for _ in range(2):
+        servers.start(*data, *keys.server).kill()
+    for forgetful in (keys.server[:-2], (), ("--check",)):
+        said = run("batchkv-server", "--listen=127.0.0.1:0", *data, *forgetful, code=1)
+        assert "add --auth-file" in said
+    Path(said.split()[-1]).unlink()
+    servers.start(*data)
+
+
+def test_an_error_does_not_repeat_a_token_in_the_place_of_its_file(tmp_path: Path) -> None:
+    keys = Keys(tmp_path / "keys")
+    for tls in (("--tls-ca", keys.path / "ca.pem"), ()):
+        command = [PROGRAMS / "batchkv-admin", "--hosts=127.0.0.1:1", *tls, "--token-file", keys.token("root"), "status"]
+        said = subprocess.run(command, capture_output=True, text=True, check=False).stderr
+        assert "this is a token" in said and keys.token("root") not in said
+
+
+@pytest.mark.parametrize("mode", [0o644, 0o640])
+def test_a_token_makes_its_file_private(tmp_path: Path, mode: int) -> None:
     add = (PROGRAMS / "batchkv-admin", "user", "add", "alice", "read", "--file", tmp_path / "users")
     with (tmp_path / "token").open("w") as token:
-        os.chmod(token.fileno(), 0o644)
+        os.chmod(token.fileno(), mode)
         subprocess.run(add, stdout=token, check=True)
     assert open_to_others(tmp_path) == [] and (tmp_path / "token").read_text()
 
@@ -167,8 +200,8 @@ def test_a_reload_closes_the_connections_of_users_who_have_lost_rights(servers: 
     for name in ("raised", "root"):
         connections[name].sendall(b"SET key value\r\n")
         assert connections[name].recv(100) == b"+OK\r\n"
-    client.communicate(timeout=RUN_SECS_MAX)
-    assert client.returncode == 1
+    # A single server's client ends at once. A member's client goes on, and counts the operations that fail.
+    assert any(re.search(r" [1-9]\d* errors", line) for line in client.stdout) or client.wait() == 1
 
 
 def command_lines() -> bytes:
@@ -190,11 +223,21 @@ def test_a_password_in_a_configuration_file_is_in_no_command_line(real: Launcher
 @pytest.mark.skipif(os.geteuid() != 0, reason="a node with a public address needs a network namespace, and that needs root")
 @pytest.mark.parametrize(
     ("bind", "flags", "address", "code"),
-    [("0.0.0.0", "", "11.0.0.1", 1), ("0.0.0.0", "--allow-public", "11.0.0.1", 0), ("{address}", "", "11.0.0.1", 0), ("0.0.0.0", "", "10.0.0.1", 0)],
+    [
+        ("0.0.0.0", "", "11.0.0.1", 1),
+        ("0.0.0.0", "--allow-public", "11.0.0.1", 0),
+        ("{address}", "", "11.0.0.1", 0),
+        ("0.0.0.0", "", "10.0.0.1", 0),
+        ("late", "", "11.0.0.1", 1),
+    ],
 )
 def test_a_store_that_strangers_could_reach_gets_no_load(real: Launcher, tmp_path: Path, bind: str, flags: str, address: str, code: int) -> None:
     """The address only exists in the test's own namespace, and nothing connects to it."""
-    (tmp_path / "store.toml").write_text(f'protocol = "redis"\ncommand = "redis-server --bind {bind} --port {{port}} --dir {{dir}}"\n')
+    start = f"redis-server --bind {bind} --port {{port}} --dir {{dir}}"
+    if bind == "late":
+        second = "until redis-cli -p {port} PING; do :; done; sleep 0.1; redis-server --bind 0.0.0.0 --port {peer} --dir {dir}"
+        start = f"sh -c '({second}) & {start.replace(bind, '{address}')}'"
+    (tmp_path / "store.toml").write_text(f'protocol = "redis"\ncommand = "{start}"\n')
     words = ("--store", str(tmp_path / "store.toml"), "--local", "--no-plots", "--records", "100", "--operations", "100", "--warmup-secs", "0")
     script = f'ip link set lo up && ip address add {address}/32 dev lo && exec "$@"'
     command = ["unshare", "--net", "sh", "-c", script, "sh", *real.command(*words, *flags.split())]

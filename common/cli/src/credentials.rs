@@ -19,7 +19,7 @@ pub struct CredentialArgs {
     /// Connect with TLS, and verify the servers' certificates against the CA in this file
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
     tls_ca: Option<PathBuf>,
-    /// This program's own certificate. A certificate from the servers' --tls-peer-ca, or else their --tls-ca, grants all rights
+    /// This program's own certificate. One from the CA by which the servers identify each other grants all rights
     #[arg(long, global = true, value_name = "FILE", help_heading = HEADING, hide_short_help = true)]
     tls_cert: Option<PathBuf>,
     /// The key of --tls-cert

@@ -24,7 +24,7 @@ use crate::limits::{
     FAREWELL_BYTES_MAX, FAREWELL_TIME, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIME_MAX, RELOAD_TIME,
     SESSION_BYTES, TOKEN_BYTES_MAX,
 };
-use crate::login::Login;
+use crate::login::TokenGrant;
 use crate::rights::Rights;
 use crate::server_settings::{ListenerKind, PeerSettings, ServerFiles};
 use crate::stream::SecureStream;
@@ -196,10 +196,11 @@ impl AccessControl {
             return Err(Rejected::Handshake(error));
         }
         let is_free = guard.files.is_optional || current.users().is_none();
-        let is_server = current.do_certificates_grant_rights && stream.has_certificate();
-        let rights = match is_free || is_server {
-            true => Rights::ALL,
-            false => Rights::NONE,
+        let is_server = current.has_peer_authority && stream.has_certificate();
+        let rights = if is_free || is_server {
+            Rights::ALL
+        } else {
+            Rights::NONE
         };
         Ok((stream, PeerAccess::new(rights, self.clone())))
     }
@@ -275,7 +276,7 @@ pub struct PeerAccess {
     first_rights: Rights,
     access: AccessControl,
     /// The present login, for the future that [`revocation`](Self::revocation) has returned.
-    watched_login: Option<Arc<Mutex<Option<Login>>>>,
+    watched_login: Option<Arc<Mutex<Option<TokenGrant>>>>,
 }
 
 impl PeerAccess {
@@ -309,7 +310,7 @@ impl PeerAccess {
                     if current
                         .users()
                         .zip(login)
-                        .is_some_and(|(users, it)| !users.uphold(it))
+                        .is_some_and(|(users, it)| !users.still_grants(it))
                     {
                         return;
                     }
@@ -319,7 +320,7 @@ impl PeerAccess {
         }
     }
 
-    fn set_login(&mut self, login: Option<Login>) {
+    fn set_login(&mut self, login: Option<TokenGrant>) {
         self.rights = login.map_or(self.first_rights, |login| login.rights);
         if let Some(watched) = &self.watched_login {
             *watched.lock().unwrap_or_else(PoisonError::into_inner) = login;

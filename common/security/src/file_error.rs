@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::limits::FILE_BYTES_MAX;
+use crate::login::TOKEN_PREFIX;
 
 /// A file that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -20,6 +21,13 @@ pub struct FileError {
 
 impl FileError {
     pub(crate) fn new(path: &Path, reason: impl Display) -> Self {
+        // The message must not repeat a token that the user has typed in the place of its file.
+        if path.to_string_lossy().starts_with(TOKEN_PREFIX) && !path.exists() {
+            return Self {
+                path: format!("{TOKEN_PREFIX}***").into(),
+                reason: "this is a token: name a file that contains it".to_owned(),
+            };
+        }
         Self {
             path: path.to_owned(),
             reason: reason.to_string(),

@@ -7,7 +7,7 @@ use std::path::Path;
 use tokio::io::ReadBuf;
 
 use crate::file_error::FileError;
-use crate::login::Login;
+use crate::login::TokenGrant;
 use crate::server_settings::{ListenerKind, PeerSettings, ServerFiles};
 
 fn absent(path: &Path) -> FileError {
@@ -82,7 +82,7 @@ impl ClientSide {
 
 pub(crate) struct ServerSide {
     pub(crate) to_servers: ClientSide,
-    pub(crate) do_certificates_grant_rights: bool,
+    pub(crate) has_peer_authority: bool,
     pub(crate) certificate_end: u64,
     pub(crate) warnings: Vec<FileError>,
 }
@@ -91,11 +91,11 @@ pub(crate) struct ServerSide {
 pub(crate) enum Users {}
 
 impl Users {
-    pub(crate) fn log_in(&self, _: Option<&[u8]>, _: &[u8]) -> Option<Login> {
+    pub(crate) fn log_in(&self, _: Option<&[u8]>, _: &[u8]) -> Option<TokenGrant> {
         match *self {}
     }
 
-    pub(crate) fn uphold(&self, _: Login) -> bool {
+    pub(crate) fn still_grants(&self, _: TokenGrant) -> bool {
         match *self {}
     }
 }

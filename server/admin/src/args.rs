@@ -200,7 +200,7 @@ pub(crate) enum UserCommand {
         #[arg(long, value_name = "FILE")]
         file: PathBuf,
     },
-    /// Removes a user. Servers refuse its token once they have read the file again; open connections stay.
+    /// Removes a user. Servers refuse its token once they have read the file again, and close its connections.
     Remove {
         /// The user's name.
         name: String,

@@ -72,10 +72,10 @@ fn make_output_private() -> io::Result<()> {
     let output = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     let metadata = output.metadata()?;
     let mode = metadata.permissions().mode();
-    if metadata.is_file() && mode & 0o007 != 0 {
-        output.set_permissions(Permissions::from_mode(mode & 0o700))?;
+    if !metadata.is_file() || mode & 0o077 == 0 {
+        return Ok(());
     }
-    Ok(())
+    output.set_permissions(Permissions::from_mode(mode & 0o700))
 }
 
 fn lock_beside(file: &Path) -> Option<File> {

@@ -12,6 +12,7 @@ mod features;
 mod gateway_args;
 mod help;
 mod logging;
+mod login_marker;
 #[cfg_attr(not(feature = "cluster"), path = "no_member.rs")]
 mod member;
 mod memory_limit;
@@ -43,6 +44,7 @@ use batchkv_server::{Observer, run};
 use batchkv_telemetry::container::Container;
 
 use data_settings::DataSettings;
+use login_marker::LoginMarker;
 use metrics::metrics;
 use nix::sys::resource::{Resource, setrlimit};
 use report::{Rates, Report, ReportThread};
@@ -55,7 +57,7 @@ use tokio::time::timeout;
 const START_AGAIN: u8 = 75;
 
 fn main() -> ExitCode {
-    let settings = match settings::parse(std::env::args_os()) {
+    let settings = match settings::parse(batchkv_cli::command_line().into_iter()) {
         Ok(settings) => settings,
         Err(said) => return terminal::end_in_log("batchkv-server", &said),
     };
@@ -96,6 +98,13 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     features::check_real().map_err(anyhow::Error::msg)?;
     fit_memory(&settings)?;
     let access = access(settings.access.take())?;
+    let login_marker = settings
+        .data
+        .as_ref()
+        .map(|data| LoginMarker::of(&data.directory));
+    if let Some(marker) = &login_marker {
+        marker.check(&access)?;
+    }
     if settings.check {
         return check_paths(&settings);
     }
@@ -129,6 +138,10 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         let others = other_addresses(&access, others, metrics);
         let mut reporting = None;
         let started = |handle: batchkv_server::Handle| {
+            // A server with a full disk must still start, and it writes the marker at a later start.
+            if let Some(Err(error)) = login_marker.map(|marker| marker.write(&access)) {
+                tracing::warn!("{error:#}");
+            }
             let observer = handle.observer();
             let _started_once = probed.observer.set(observer.clone());
             reporting = Some(report.start(observer.clone(), bound, others));

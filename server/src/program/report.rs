@@ -398,17 +398,18 @@ impl Resources {
     }
 }
 
-/// Checks that `path` is no file of the user. The tables of a server all begin with the same column.
-fn check_replaceable(path: &Path) -> io::Result<()> {
+/// Checks that `path` is absent or empty, or that a server wrote a table with this `header` there.
+fn check_own_table(path: &Path, header: &[u8]) -> io::Result<()> {
+    /// Other versions and machines differ only in later columns.
+    const COMPARED_BYTES: usize = 40;
     if !path.is_file() {
         return Ok(());
     }
-    let first_column = CSV_COLUMNS[0].as_bytes();
     let mut head = Vec::new();
     File::open(path)?
-        .take(first_column.len() as u64)
+        .take(COMPARED_BYTES as u64)
         .read_to_end(&mut head)?;
-    if head.is_empty() || head == first_column {
+    if head.is_empty() || head == header[..COMPARED_BYTES] {
         return Ok(());
     }
     let reason = "no server wrote the file that is there; move it away, or name another";
@@ -421,9 +422,10 @@ fn create_csv<C: std::fmt::Display>(
     columns: &[C],
 ) -> anyhow::Result<File> {
     let create = || {
-        check_replaceable(path)?;
+        let header = csv_table::line(columns);
+        check_own_table(path, header.as_bytes())?;
         let mut csv = File::create(path)?;
-        csv.write_all(csv_table::line(columns).as_bytes())?;
+        csv.write_all(header.as_bytes())?;
         io::Result::Ok(csv)
     };
     create().with_context(|| format!("cannot write {flag} {}", path.display()))

@@ -63,7 +63,7 @@ pub use self::durability::{
 pub use self::error::{JournalFault, OpenError};
 pub use self::group_commit::{CommitRules, CommitSignals, GroupCommit, LogMark, ReleaseDecision};
 pub use self::log_row::{LastVersion, LogRow};
-pub use self::permissions::make_new_files_private;
+pub use self::permissions::{LOGIN_MARKER, make_new_files_private};
 pub use self::recovery::{check, open};
 pub use self::recovery_progress::Progress;
 pub use self::replay::{RecoveryReport, Replay};

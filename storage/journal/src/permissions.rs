@@ -12,6 +12,8 @@ use crate::format::{
     FileKind, LOCK, SPARE_SEGMENT, UNFINISHED_CHECKPOINT, UNFINISHED_COPY, UNFINISHED_SEGMENT,
 };
 
+/// This file in a data directory says that its server has required logins.
+pub const LOGIN_MARKER: &str = "NEEDS-USERS";
 const GROUP_AND_OTHERS: Mode = Mode::S_IRWXG.union(Mode::S_IRWXO);
 /// Every new file system of ext4 has this directory.
 const LOST_AND_FOUND: &str = "lost+found";
@@ -26,28 +28,30 @@ pub fn make_new_files_private() {
 pub(crate) fn make_store_private(directory: &Path) -> io::Result<()> {
     let mode = fs::metadata(directory)?.permissions().mode();
     let mut is_shared = mode & Mode::S_ISVTX.bits() != 0;
+    let mut result = Ok(());
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name();
         if name.to_str().is_some_and(is_of_store) {
-            make_tree_private(&entry.path())?;
+            result = result.and(make_tree_private(&entry.path()));
         } else if name != LOST_AND_FOUND {
             is_shared = true;
         }
     }
     if is_shared {
-        return Ok(());
+        return result;
     }
     match make_private(directory, mode) {
         // A container's volume often belongs to root. Its mode then shows only the names of the files.
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        result => result,
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => result,
+        last => result.and(last),
     }
 }
 
 fn is_of_store(name: &str) -> bool {
     let fixed_names = [
         LOCK,
+        LOGIN_MARKER,
         ASSIGNMENT_FILE,
         ENGINE_FILES,
         SPARE_SEGMENT,
@@ -59,15 +63,19 @@ fn is_of_store(name: &str) -> bool {
     fixed_names.contains(&name) || kinds.iter().any(|kind| kind.number(name).is_some())
 }
 
+/// `path` may be a link to another disk. Links below it are not the store's, so they are not followed. It goes on after a failure.
 fn make_tree_private(path: &Path) -> io::Result<()> {
     let metadata = fs::metadata(path)?;
-    make_private(path, metadata.permissions().mode())?;
+    let mut result = make_private(path, metadata.permissions().mode());
     if metadata.is_dir() {
         for entry in fs::read_dir(path)? {
-            make_tree_private(&entry?.path())?;
+            let entry = entry?;
+            if !entry.file_type()?.is_symlink() {
+                result = result.and(make_tree_private(&entry.path()));
+            }
         }
     }
-    Ok(())
+    result
 }
 
 fn make_private(path: &Path, mode: u32) -> io::Result<()> {

@@ -27,7 +27,7 @@ pub(crate) struct ServerSide {
     pub(crate) to_servers: ClientSide,
     users: Option<Users>,
     /// False if the server has no authority for peers. A client's certificate then proves nothing.
-    pub(crate) do_certificates_grant_rights: bool,
+    pub(crate) has_peer_authority: bool,
     /// When the first certificate of the server's chains ends, in seconds since 1970.
     pub(crate) certificate_end: u64,
     /// Faults of the files that lock out only some clients.
@@ -41,7 +41,7 @@ impl ServerSide {
         let mut certificate_end = chain.check_as_server(&authority)?;
         let for_clients = chain.with_key(&files.key)?;
         let peer_authority = peer_authority(files, peers, &authority)?;
-        let do_certificates_grant_rights = peer_authority.is_some();
+        let has_peer_authority = peer_authority.is_some();
         let peer_authority = peer_authority.unwrap_or(authority);
         let mut for_peers = for_clients.clone();
         if let Some((certificate, key)) = &peers.identity {
@@ -85,7 +85,7 @@ impl ServerSide {
             to_servers: ClientSide::of_server(&peer_authority, for_peers.clone())?,
             warnings: warnings(files, &chain, certificate_end, users.as_ref()),
             users,
-            do_certificates_grant_rights,
+            has_peer_authority,
             certificate_end,
         })
     }
@@ -116,7 +116,8 @@ impl ServerSide {
     }
 }
 
-/// The authority whose certificates grant all rights, if there is one. Any other `authority` may also sign for strangers.
+/// The authority whose certificates grant all rights, if there is one.
+/// `authority` counts only if batchkv-admin has made it, because a company's CA also signs the certificates of strangers.
 fn peer_authority<'a>(
     files: &ServerFiles,
     peers: &'a PeerSettings,

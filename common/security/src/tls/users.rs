@@ -17,11 +17,9 @@ use subtle::ConstantTimeEq as _;
 
 use crate::Rights;
 use crate::file_error::{FileError, TRUSTED, read};
-use crate::login::{Login, TokenHash};
+use crate::login::{TOKEN_PREFIX, TokenGrant, TokenHash};
 use crate::text_file::decode_lossy;
 
-/// The beginning of each token, by which programs that search for leaked secrets can find it.
-const TOKEN_PREFIX: &str = "bkv_";
 const TOKEN_RANDOM_BYTES: usize = 32;
 /// Longest name of a user, in bytes.
 const NAME_BYTES_MAX: usize = 64;
@@ -79,13 +77,13 @@ impl Users {
     }
 
     /// Whether the token of an earlier login still has all the rights that it gave.
-    pub(crate) fn uphold(&self, login: Login) -> bool {
+    pub(crate) fn still_grants(&self, login: TokenGrant) -> bool {
         let mut users = self.0.iter();
         users.any(|user| user.hash == login.token_hash && user.rights.include(login.rights))
     }
 
     /// The login of the user with this token, and this name if one is given. It takes the same time whatever the token is.
-    pub(crate) fn log_in(&self, name: Option<&[u8]>, token: &[u8]) -> Option<Login> {
+    pub(crate) fn log_in(&self, name: Option<&[u8]>, token: &[u8]) -> Option<TokenGrant> {
         let hash = hash(token);
         let mut rights = None;
         for user in &self.0 {
@@ -94,7 +92,7 @@ impl Users {
                 rights = Some(user.rights);
             }
         }
-        rights.map(|rights| Login {
+        rights.map(|rights| TokenGrant {
             token_hash: hash,
             rights,
         })
