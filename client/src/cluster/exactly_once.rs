@@ -15,11 +15,10 @@ use crate::error::ConnectionError;
 use crate::net::connection::FinalCounts;
 use crate::net::connection_pool::ConnectionPool;
 use batchkv_protocol::interruptions::{NOTICE_TIME, Presence};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 /// The sender ends groups at their deadline, except for those that a server has but does not answer. This is how much later the
 /// batch stops waiting for those.
@@ -77,23 +76,39 @@ impl ExactlyOnce {
         } else {
             self.sender.send(execution.first_parts().collect());
         }
-        let ended = wait_while_parts_end(&execution, finished, patience);
-        match caller {
-            Caller::Local => ended.await,
-            Caller::Remote => self.wait_for_forwarded(&execution, ended).await,
-        }
+        self.wait_while_parts_end(&execution, finished, patience, caller)
+            .await;
         execution.answers(|partition| self.sender().no_answer(partition, deadline))
     }
 
-    /// Aborts the connections that carry a withdrawn batch, because the kernel would deliver the batch when a cut heals.
-    async fn wait_for_forwarded(&self, execution: &Execution, ended: impl Future<Output = ()>) {
-        let mut ended = pin!(ended);
-        while timeout(NOTICE_TIME, &mut ended).await.is_err() {
-            if execution.presence() == Presence::Departed {
+    /// Waits until a batch is `finished`, or none of its parts has ended for `patience`.
+    /// If a remote caller departs meanwhile, it aborts the batch's connections, because the kernel would deliver the batch after a cut.
+    async fn wait_while_parts_end(
+        &self,
+        execution: &Execution,
+        mut finished: oneshot::Receiver<()>,
+        patience: Duration,
+        caller: Caller,
+    ) {
+        let mut may_depart = caller == Caller::Remote;
+        let mut now = Instant::now();
+        let mut limit = now + patience;
+        while now < limit {
+            let next_look = if may_depart {
+                limit.min(now + NOTICE_TIME)
+            } else {
+                limit
+            };
+            if timeout_at(next_look, &mut finished).await.is_ok() {
+                return;
+            }
+            if may_depart && execution.presence() == Presence::Departed {
+                may_depart = false;
                 self.sender()
                     .abort_unless_answered_soon(execution.partitions());
-                return ended.await;
             }
+            now = Instant::now();
+            limit = limit.max(execution.last_end() + patience);
         }
     }
 
@@ -118,21 +133,5 @@ impl ExactlyOnce {
         self.waves.flush();
         self.stalled_waves.flush();
         self.sender().pool().close().await
-    }
-}
-
-/// Waits until a batch is `finished`, or none of its parts has ended for `patience`.
-async fn wait_while_parts_end(
-    execution: &Execution,
-    mut finished: oneshot::Receiver<()>,
-    patience: Duration,
-) {
-    let mut since = Instant::now();
-    while timeout_at(since + patience, &mut finished).await.is_err() {
-        let last_end = execution.last_end();
-        if last_end <= since {
-            return;
-        }
-        since = last_end;
     }
 }
