@@ -123,8 +123,10 @@ def test_etcd_says_that_a_transaction_is_too_long(tmp_path: Path) -> None:
         target = f"--target etcd://{address}"
         until(lambda: "there is no key" in client(f"get k {target}", None), "etcd's leader")
         too_long = f"{SHORT} {target} --target-options txn-ops=200 --batch-size 200 --value-bytes 32"
+        assert "too many operations" in client(too_long, 1)
+        # A store that has a record is read first, and that fails in the same way.
+        client(f"put k v {target}")
         assert "too many operations" in client(too_long, 2)
-        assert "too many operations" in client(f"{too_long} --overwrite", 1)
 
 
 def test_etcd_warns_of_its_quota_and_says_that_it_is_full(tmp_path: Path) -> None:

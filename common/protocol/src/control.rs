@@ -63,10 +63,10 @@ pub const FEATURE_SCANS: u64 = 64;
 
 /// The server knows [updates](crate::record) and [listings](crate::listing). Clients require it, and so does a cluster of a joining server.
 pub const FEATURE_UPDATES: u64 = 512;
-/// These two bits hold the [`DurabilityLevel`](crate::DurabilityLevel) of a joining server, also in a member's announcements.
-pub const FEATURES_DURABILITY: u64 = 4096 | 8192;
 /// The joining server has no users, so it would give each of its clients all rights.
 pub const FEATURE_NO_USERS: u64 = 16_384;
+const _: () =
+    assert!((FEATURE_STORE_STATE | FEATURE_NO_USERS) & crate::DurabilityLevel::FEATURES == 0);
 
 /// Number of operations by kind and outcome, over the whole life of a connection or a server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]

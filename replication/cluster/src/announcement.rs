@@ -25,7 +25,7 @@ pub(crate) const DISK_IS_FULL: u64 = 16;
 pub(crate) const LOG_IS_FULL: u64 = 32;
 const _: () = assert!(
     (FEATURES | HAS_DUPLICATES | DISK_IS_FULL | LOG_IS_FULL)
-        & batchkv_protocol::control::FEATURES_DURABILITY
+        & batchkv_protocol::DurabilityLevel::FEATURES
         == 0
 );
 
