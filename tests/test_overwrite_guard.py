@@ -268,6 +268,15 @@ def test_a_run_does_not_make_another_cache_evict_other_records(tmp_path: Path, s
 
 
 @pytest.mark.full
+def test_an_empty_database_does_not_hide_the_records_of_another_one(tmp_path: Path) -> None:
+    with store(f"{REDIS} --maxmemory 8mb --maxmemory-policy allkeys-lru", tmp_path) as address:
+        subprocess.run(["redis-cli", "-u", f"redis://{address}/2", "SET", "session", "mine"], check=True)
+        for words in (("--records", "1M"), ("--no-load", "--mix", "insert=1")):
+            assert EVICTION in refusal("--target", f"redis://{address}", *words)
+        assert refusal("--target", f"redis://{address}") == ""
+
+
+@pytest.mark.full
 def test_a_store_that_the_launcher_starts_keeps_the_records_in_its_files(real: Launcher, servers: Servers, tmp_path: Path) -> None:
     server = servers.start("--data-dir", tmp_path / "data")
     server.ask("SET", "17", "seventeen")

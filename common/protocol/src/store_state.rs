@@ -1,7 +1,8 @@
 //! The state of a server's store, for operators. It travels as a setting of a [`DetailedStatus`], which cannot get more fields.
 //!
 //! ```text
-//! store_state := records=N memory_bytes=N disk_full=0|1 [ bytes_until_eviction=N ] { full_disk=SERVER } { " \nfull " TEXT | " \nwaiting " TEXT }
+//! store_state := records=N memory_bytes=N disk_full=0|1 [ bytes_until_eviction=N ] { full_disk=SERVER }
+//!                { " \nfull " TEXT | " \nwaiting " TEXT }
 //! ```
 //!
 //! A reader skips unknown words and lines.

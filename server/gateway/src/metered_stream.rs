@@ -23,7 +23,8 @@ const JOINED_BYTES_MAX: usize = 32 << 10;
 /// Gets a connection's socket and the bytes of each read, just before the next read. After 2 s without input it gets 0 bytes.
 pub type ReadMeter = Box<dyn FnMut(&TcpStream, usize) + Send>;
 
-/// A stream that hyper shares with a [`DepartureWatch`](crate::departure::DepartureWatch). One thread uses both, so the lock is always free.
+/// A stream that hyper shares with a [`DepartureWatch`](crate::departure::DepartureWatch).
+/// One thread uses both, so the lock is always free.
 #[derive(Clone)]
 pub(crate) struct SharedStream(Arc<Mutex<SecureStream<TcpStream>>>);
 

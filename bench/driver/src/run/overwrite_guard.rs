@@ -68,7 +68,7 @@ impl Run {
         Ok(())
     }
 
-    /// What the run would destroy, after a survey of this many `keys`. All clients get the same verdict.
+    /// What the run would destroy, if it writes this many `keys`. All clients get the same verdict.
     async fn danger(&mut self, keys: u64) -> Option<OverwriteRefused> {
         if let Some(record) = self.lowest_finding_of_clients().await {
             return Some(OverwriteRefused {

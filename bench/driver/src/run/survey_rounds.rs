@@ -24,19 +24,29 @@ const INSERT_MARGIN: f64 = 4.0;
 const TEST_KEY_TEXT: &str = "batchkv-";
 
 impl Run {
-    /// Leaves its findings in `user_records`. Returns the number of keys that all clients together read, unless they find a value.
+    /// Leaves its findings in `user_records`. Returns the number of keys that the run may write, or 0 if it endangers no record.
     pub(super) async fn survey(&mut self) -> u64 {
         let spec = self.config.spec.clone();
         let has_inserts = spec.mix().share(Kind::Insert) > 0.0;
-        let overwrites = overwrites_records(&self.config);
-        if !(overwrites || has_inserts || spec.counters() > 0) || !self.may_have_records().await {
+        let records = if overwrites_records(&self.config) {
+            spec.records()
+        } else {
+            0
+        };
+        let mut keys = records + spec.counters();
+        if keys == 0 && !has_inserts {
             return 0;
         }
-        self.progress.begin(Activity::Survey, Instant::now());
-        let mut keys = spec.counters();
-        if overwrites {
-            keys += self.read_in_rounds(0..spec.records(), None).await;
+        if !self.may_have_records().await {
+            // Another database of a running store may have records, which a cache would evict.
+            return match self.config.started_store {
+                Some(_) => 0,
+                None if has_inserts => u64::MAX,
+                None => keys,
+            };
         }
+        self.progress.begin(Activity::Survey, Instant::now());
+        self.read_in_rounds(0..records, None).await;
         let counters = FIRST_RECORD..FIRST_RECORD + spec.counters();
         self.read_in_rounds(counters, None).await;
         if has_inserts {
