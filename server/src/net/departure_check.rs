@@ -12,11 +12,10 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use batchkv_protocol::interruptions::{DEPARTURE_CHECK_TIME, Interruptions, NOTICE_TIME, Presence};
+use batchkv_protocol::interruptions::{Interruptions, NOTICE_TIME, Presence};
 use nix::libc::POLLRDHUP;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::net::TcpStream;
-use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use super::keepalive::FastKeepalive;
 
@@ -31,8 +30,6 @@ pub(crate) struct DepartureCheck {
     /// Until this time the peer's close may still be under way.
     uncertain_until: Option<Instant>,
     fast_keepalive: Option<FastKeepalive>,
-    /// It outlasts each wait, because a new timer for each write would slow single writes down.
-    timer: Interval,
 }
 
 impl DepartureCheck {
@@ -40,14 +37,11 @@ impl DepartureCheck {
         let now = Instant::now();
         // The connection may have waited for the accept during a standstill.
         let has_waited = interruptions.has_backlog(now, now);
-        let mut timer = interval(DEPARTURE_CHECK_TIME);
-        timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
             interruptions,
             checked_at: now,
             uncertain_until: has_waited.then(|| now + NOTICE_TIME),
             fast_keepalive: None,
-            timer,
         }
     }
 
@@ -77,11 +71,6 @@ impl DepartureCheck {
         self.uncertain_until.take_if(|until| *until <= now);
         self.uncertain_until
             .map_or(Presence::Connected, |_| Presence::Uncertain)
-    }
-
-    /// Waits until the next check of a waiting peer is due.
-    pub(crate) async fn next_check(&mut self) {
-        self.timer.tick().await;
     }
 
     /// As [`check`](Self::check), for a peer that waits for answers. If it is unreachable during an isolation, it soon counts as departed.

@@ -1,11 +1,15 @@
 //! Ends a connection whose peer has [departed](crate::net::departure_check), before any more of its requests are executed.
 
-use batchkv_protocol::interruptions::{DEPARTURE_TEXT, NOTICE_TIME, Presence};
-use tokio::time::timeout;
+use batchkv_protocol::interruptions::{
+    DEPARTURE_CHECK_TIME, DEPARTURE_TEXT, NOTICE_TIME, Presence,
+};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
 
 use super::protocol::Protocol;
 use super::{Connection, ConnectionEnd};
 use crate::budget::buffers::InputBuffer as _;
+use crate::net::departure_check::DepartureCheck;
 use crate::net::dyn_executor::DynExecutor;
 
 impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
@@ -15,7 +19,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         if self.input.is_empty() && !self.session.has_pending() {
             return Presence::Connected;
         }
-        self.check_departure()
+        self.ask(DepartureCheck::check)
     }
 
     /// Reads on for a moment, because the peer's close may follow the input that has arrived.
@@ -26,12 +30,16 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
             return false;
         }
         let has_ended = timeout(NOTICE_TIME, self.read_ahead_to_end()).await.is_ok();
-        has_ended || self.check_departure() == Presence::Departed
+        has_ended || self.ask(DepartureCheck::check) == Presence::Departed
     }
 
     /// Waits until the session has further answers, unless the peer departs first.
     pub(super) async fn await_session(&mut self) -> Result<(), ConnectionEnd> {
         let completed = self.session.completed();
+        if self.departure_check.is_none() {
+            completed.await;
+            return Ok(());
+        }
         tokio::select! {
             biased;
             () = completed => Ok(()),
@@ -39,23 +47,21 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         }
     }
 
-    /// Never ready on a single server.
     async fn await_departure(&mut self) {
-        while let Some(check) = &mut self.departure_check {
-            check.next_check().await;
-            match check.check_waiting(self.stream.socket()) {
+        loop {
+            sleep(DEPARTURE_CHECK_TIME).await;
+            match self.ask(DepartureCheck::check_waiting) {
                 Presence::Departed => return,
                 Presence::Uncertain if self.has_departed_after_input().await => return,
                 Presence::Uncertain | Presence::Connected => {}
             }
         }
-        std::future::pending().await
     }
 
     #[inline]
-    fn check_departure(&mut self) -> Presence {
+    fn ask(&mut self, check: fn(&mut DepartureCheck, &TcpStream) -> Presence) -> Presence {
         let departure_check = self.departure_check.as_mut();
-        departure_check.map_or(Presence::Connected, |it| it.check(self.stream.socket()))
+        departure_check.map_or(Presence::Connected, |it| check(it, self.stream.socket()))
     }
 
     /// A peer that still reads learns why its requests get no answers.
