@@ -268,6 +268,27 @@ def test_a_run_does_not_make_another_cache_evict_other_records(tmp_path: Path, s
 
 
 @pytest.mark.full
+def test_several_clients_find_one_record_among_those_of_an_earlier_run(real: Launcher, servers: Servers) -> None:
+    """The clients' shares of the earlier records differ, since their number is odd."""
+    server = servers.start("--max-memory", "64MiB", "--when-full", "evict")
+    address = ("--servers", "0", "--clients", "2", "--hosts", server.host, "--no-plots")
+    words = (*address, *SHORT, "--records", "701", "--value-bytes", "50000")
+    for _ in range(2):
+        assert real.run(*words).returncode == 0
+    server.ask("SET", "session", "mine")
+    done = real.run(*words)
+    assert done.returncode == 2 and "than the run's are 1." in done.stderr, done.stdout + done.stderr
+
+
+@pytest.mark.full
+def test_a_memcached_that_never_evicts_needs_no_consent(tmp_path: Path) -> None:
+    with store(f"{MEMCACHED} --disable-evictions", tmp_path) as address:
+        words = ("--target", f"memcached://{address}", "--warmup-secs", "0")
+        assert refusal(*words, "--key-prefix", "other:") == ""
+        assert refusal(*words, "--cache", "--records", "2000", "--value-bytes", "50000") == ""
+
+
+@pytest.mark.full
 def test_an_empty_database_does_not_hide_the_records_of_another_one(tmp_path: Path) -> None:
     with store(f"{REDIS} --maxmemory 8mb --maxmemory-policy allkeys-lru", tmp_path) as address:
         subprocess.run(["redis-cli", "-u", f"redis://{address}/2", "SET", "session", "mine"], check=True)

@@ -10,7 +10,7 @@
 //!                                    <---    clock SECONDS\n          these two several times
 //!                                    <---    go SECONDS\n
 //! value NUMBER\n                     --->    all N have told one
-//!                                    <---    greatest NUMBER\n
+//!                                    <---    combined NUMBER\n        for example their sum
 //!                                    <---    failed REASON\n          instead, to all clients that are left
 //! ended by hand\n                    <-->    ended by hand\n          instead of any line
 //! ```
@@ -258,30 +258,31 @@ impl Barrier {
         Ok(instant_at(start_secs - self.ahead_secs).into())
     }
 
-    /// Waits until all clients have told a value at `point`, and returns the greatest one. The clients go on at once.
+    /// Waits until all clients have told a value at `point`, and returns the values reduced by `combine`. The clients go on at once.
     ///
     /// # Errors
     /// As [`meet`](Self::meet).
-    pub(crate) async fn greatest(
+    pub(crate) async fn reduce(
         &mut self,
         point: BarrierPoint,
         own: u64,
+        combine: fn(u64, u64) -> u64,
     ) -> Result<u64, BarrierError> {
         if self.follows {
             self.send(&format!("value {own}")).await;
-            return self.peers[0].hear("greatest ", point).await;
+            return self.peers[0].hear("combined ", point).await;
         }
         let gathered = async {
-            let mut greatest = own;
+            let mut combined = own;
             for peer in &mut self.peers {
-                greatest = greatest.max(peer.hear("value ", point).await?);
+                combined = combine(combined, peer.hear("value ", point).await?);
             }
-            Ok(greatest)
+            Ok(combined)
         };
         let gathered = gathered.await;
-        let greatest = self.send_failure(gathered).await?;
-        self.send(&format!("greatest {greatest}")).await;
-        Ok(greatest)
+        let combined = self.send_failure(gathered).await?;
+        self.send(&format!("combined {combined}")).await;
+        Ok(combined)
     }
 
     /// Client 0's side of a barrier: when all clients have arrived, it tells its time to one after the other. Returns the

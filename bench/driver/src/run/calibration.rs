@@ -86,7 +86,7 @@ impl Run {
         self.command(Command::Calibrate(batch_size));
         self.all_done(None).await;
         let micros = began.elapsed().as_micros() as u64;
-        self.greatest_of_clients(micros)
+        self.reduce_over_clients(micros, u64::max)
             .await
             .map(Duration::from_micros)
     }

@@ -16,9 +16,13 @@ impl Run {
         start.await.map(Into::into)
     }
 
-    /// The greatest of the values that all clients tell. `None` as for [`meet`](Self::meet).
-    pub(super) async fn greatest_of_clients(&mut self, own: u64) -> Option<u64> {
-        self.at_barrier(async |barrier| barrier.greatest(BarrierPoint::PREPARED, own).await)
+    /// Reduces the values of all clients by `combine`, and gives each client the result. `None` as for [`meet`](Self::meet).
+    pub(super) async fn reduce_over_clients(
+        &mut self,
+        own: u64,
+        combine: fn(u64, u64) -> u64,
+    ) -> Option<u64> {
+        self.at_barrier(async |barrier| barrier.reduce(BarrierPoint::PREPARED, own, combine).await)
             .await
     }
 
@@ -27,7 +31,7 @@ impl Run {
     /// # Errors
     /// When the run ends meanwhile.
     pub(super) async fn await_clients(&mut self) -> anyhow::Result<()> {
-        if self.greatest_of_clients(0).await.is_some() {
+        if self.reduce_over_clients(0, u64::max).await.is_some() {
             return Ok(());
         }
         match self.outcome.failures.first() {

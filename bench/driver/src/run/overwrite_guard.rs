@@ -39,7 +39,11 @@ impl Run {
     /// When the run must not write.
     pub(super) async fn guard_user_records(&mut self) -> anyhow::Result<()> {
         let has_consent = self.config.overwrite == Overwrite::Always;
-        let keys = if has_consent { 0 } else { self.survey().await };
+        let keys = if has_consent {
+            None
+        } else {
+            self.survey().await
+        };
         let danger = self.danger(keys).await;
         let Some(danger) = danger.filter(|_| !has_consent) else {
             return Ok(());
@@ -68,30 +72,30 @@ impl Run {
         Ok(())
     }
 
-    /// What the run would destroy, if it writes this many `keys`. All clients get the same verdict.
-    async fn danger(&mut self, keys: u64) -> Option<OverwriteRefused> {
+    /// Finds the records that the run would overwrite or evict. `keys` is the survey's result. All clients get the same verdict.
+    async fn danger(&mut self, keys: Option<u64>) -> Option<OverwriteRefused> {
         if let Some(record) = self.lowest_finding_of_clients().await {
             return Some(OverwriteRefused {
                 finding: self.finding(record),
                 cure: OVERWRITE_CURE,
             });
         }
-        // The barrier has no sum, so the greatest share stands for each client's.
-        let greatest_share = self
-            .greatest_of_clients(self.user_records.of_benchmark)
+        let own_share = self.user_records.of_benchmark;
+        let of_benchmark = self
+            .reduce_over_clients(own_share, u64::saturating_add)
             .await?;
-        let surveyed = SurveyedKeys {
-            count: keys,
-            of_benchmark: greatest_share * u64::from(self.config.position.clients),
-        };
-        let cache = if keys > 0 {
-            self.contents().await.cache
+        let own = if let Some(count) = keys
+            && let Some(cache) = self.contents().await.cache
+        {
+            let surveyed = SurveyedKeys {
+                count,
+                of_benchmark,
+            };
+            endangered_records(cache, surveyed, self.config.spec.record_bytes())
         } else {
             None
         };
-        let record_bytes = self.config.spec.record_bytes();
-        let own = cache.and_then(|cache| endangered_records(cache, surveyed, record_bytes));
-        let others = self.greatest_of_clients(own.unwrap_or(0)).await?;
+        let others = self.reduce_over_clients(own.unwrap_or(0), u64::max).await?;
         (others > 0).then(|| OverwriteRefused {
             finding: format!(
                 "the store evicts records when it is full, and this run may fill it; its records at other keys than the run's are {}",
@@ -104,10 +108,10 @@ impl Run {
     /// No client gets past this barrier, and so none writes, before all have surveyed their shares.
     /// A run that ends meanwhile has no finding, and writes nothing.
     async fn lowest_finding_of_clients(&mut self) -> Option<u64> {
-        // The barrier finds the greatest value, so the records are inverted, and 0 stands for no finding.
-        let own = self.user_records.lowest.map_or(0, |record| !record);
-        let greatest = self.greatest_of_clients(own).await?;
-        (greatest > 0).then_some(!greatest)
+        const NO_FINDING: u64 = u64::MAX;
+        let own = self.user_records.lowest.unwrap_or(NO_FINDING);
+        let lowest = self.reduce_over_clients(own, u64::min).await?;
+        (lowest != NO_FINDING).then_some(lowest)
     }
 
     fn finding(&self, record: u64) -> String {

@@ -24,8 +24,9 @@ const INSERT_MARGIN: f64 = 4.0;
 const TEST_KEY_TEXT: &str = "batchkv-";
 
 impl Run {
-    /// Leaves its findings in `user_records`. Returns the number of keys that the run may write, or 0 if it endangers no record.
-    pub(super) async fn survey(&mut self) -> u64 {
+    /// Leaves its findings in `user_records`. Returns an upper bound on the number of keys that the run may write.
+    /// `None` if the run writes nothing, or has a new store to itself.
+    pub(super) async fn survey(&mut self) -> Option<u64> {
         let spec = self.config.spec.clone();
         let has_inserts = spec.mix().share(Kind::Insert) > 0.0;
         let records = if overwrites_records(&self.config) {
@@ -35,15 +36,12 @@ impl Run {
         };
         let mut keys = records + spec.counters();
         if keys == 0 && !has_inserts {
-            return 0;
+            return None;
         }
         if !self.may_have_records().await {
             // Another database of a running store may have records, which a cache would evict.
-            return match self.config.started_store {
-                Some(_) => 0,
-                None if has_inserts => u64::MAX,
-                None => keys,
-            };
+            let keys_max = if has_inserts { u64::MAX } else { keys };
+            return self.config.started_store.is_none().then_some(keys_max);
         }
         self.progress.begin(Activity::Survey, Instant::now());
         self.read_in_rounds(0..records, None).await;
@@ -57,7 +55,7 @@ impl Run {
                 self.broadcast(Command::LimitInserts(end));
             }
         }
-        keys
+        Some(keys)
     }
 
     /// A running store must prove that it is empty. One that the launcher has started must show a record, for example from its files.

@@ -242,9 +242,11 @@ impl StoreProtocol for Memcached {
                 free_bytes: number("limit_maxbytes")?.saturating_sub(number("bytes")?),
             })
         };
+        let settings = ask_statistics(store, STATS_SETTINGS).await?;
+        let does_evict = settings.get("evictions").is_none_or(|it| it != "off");
         Ok(Contents {
             first_keys: None,
-            cache: usage(),
+            cache: usage().filter(|_| does_evict),
         })
     }
 
