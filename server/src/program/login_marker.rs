@@ -1,40 +1,47 @@
 //! A data directory remembers that its server has required logins. So a restart that forgets `--auth-file` opens its records to nobody.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use batchkv_journal::LOGIN_MARKER;
 use batchkv_security::AccessControl;
+
+use crate::data_settings::DataSettings;
 
 const TEXT: &str =
     "batchkv-server does not start here without --auth-file, as long as this file exists.\n";
 
-/// The file in a data directory.
-pub(super) struct LoginMarker(PathBuf);
+/// The file's path, if the server has a data directory.
+pub(super) struct LoginMarker(Option<PathBuf>);
 
 impl LoginMarker {
-    pub(super) fn of(directory: &Path) -> Self {
-        Self(directory.join(LOGIN_MARKER))
-    }
-
     /// # Errors
     /// When the directory has the marker, and the server has no users.
-    pub(super) fn check(&self, access: &AccessControl) -> anyhow::Result<()> {
-        ensure!(
-            access.has_users() || !self.0.exists(),
-            "the records in --data-dir were only for users, and this server would give every client all rights: add --auth-file. \
-             To do without users, remove {}",
-            self.0.display()
-        );
-        Ok(())
+    pub(super) fn checked(
+        data: Option<&DataSettings>,
+        access: &AccessControl,
+    ) -> anyhow::Result<Self> {
+        let path = data.map(|data| data.directory.join(LOGIN_MARKER));
+        if let Some(path) = &path {
+            ensure!(
+                access.has_users() || !path.exists(),
+                "the records in --data-dir were only for users, and this server would give every client all rights: add --auth-file. \
+                 To do without users, remove {}",
+                path.display()
+            );
+        }
+        Ok(Self(path))
     }
 
-    /// Call this once the server owns the directory.
-    pub(super) fn write(&self, access: &AccessControl) -> anyhow::Result<()> {
-        if !access.requires_login() || self.0.exists() {
-            return Ok(());
+    /// Call this once the server owns the directory. A failure is only logged, because a server with a full disk must still start.
+    pub(super) fn write(&self, access: &AccessControl) {
+        if let Some(path) = &self.0
+            && access.requires_login()
+            && !path.exists()
+            && let Err(error) = fs::write(path, TEXT)
+        {
+            tracing::warn!("cannot write {}: {error}", path.display());
         }
-        fs::write(&self.0, TEXT).with_context(|| format!("cannot write {}", self.0.display()))
     }
 }

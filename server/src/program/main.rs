@@ -98,13 +98,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
     features::check_real().map_err(anyhow::Error::msg)?;
     fit_memory(&settings)?;
     let access = access(settings.access.take())?;
-    let login_marker = settings
-        .data
-        .as_ref()
-        .map(|data| LoginMarker::of(&data.directory));
-    if let Some(marker) = &login_marker {
-        marker.check(&access)?;
-    }
+    let login_marker = LoginMarker::checked(settings.data.as_ref(), &access)?;
     if settings.check {
         return check_paths(&settings);
     }
@@ -138,10 +132,7 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
         let others = other_addresses(&access, others, metrics);
         let mut reporting = None;
         let started = |handle: batchkv_server::Handle| {
-            // A server with a full disk must still start, and it writes the marker at a later start.
-            if let Some(Err(error)) = login_marker.map(|marker| marker.write(&access)) {
-                tracing::warn!("{error:#}");
-            }
+            login_marker.write(&access);
             let observer = handle.observer();
             let _started_once = probed.observer.set(observer.clone());
             reporting = Some(report.start(observer.clone(), bound, others));
