@@ -20,6 +20,8 @@ from test_redis_failover import CUT, Cluster
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 # Clients give up after this time, which is also the least length of a fault.
 TIMEOUT_SECS = 1
+# According to the manual, a member notices a client's departure during a cut that hides the client for this long.
+HIDDEN_CUT_SECS = 3
 # The exit code of `timeout`.
 TIMED_OUT = 124
 REDIS_WRITES = {
@@ -120,6 +122,27 @@ def test_a_member_that_stood_still_finds_the_close_after_a_long_pipeline(servers
     assert paused.ask("GET", "key") == b"$6\r\nsecond\r\n"
 
 
+def test_a_client_that_waited_during_an_isolation_may_read_slowly_afterwards(servers: Servers) -> None:
+    member, *others = servers.three("--partitions", 2)
+    value = 1_000_000 * b"v"
+    with closing(member.http()) as call:
+        call.request("PUT", "/v1/keys/long", value)
+        call.getresponse().read()
+        for other in others:
+            other.process.send_signal(signal.SIGSTOP)
+        wait_until("the isolation", lambda: b"role:master" not in member.ask("INFO", "replication"))
+        call.request("PUT", "/v1/keys/short", b"value")
+        time.sleep(TIMEOUT_SECS)
+        for other in others:
+            other.process.send_signal(signal.SIGCONT)
+        call.getresponse().read()
+        member.wait_for_whole_cluster()
+        call.request("GET", "/v1/keys/long")
+        # An isolated member would close a connection that takes no byte for this long.
+        time.sleep(HIDDEN_CUT_SECS)
+        assert call.getresponse().read() == value
+
+
 @pytest.mark.cgroup_v1
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")
 def test_a_member_that_was_cut_off_drops_the_writes_of_closed_connections(tmp_path: Path) -> None:
@@ -168,8 +191,7 @@ def test_a_member_that_was_cut_off_from_its_client_too_drops_the_writes(tmp_path
             machine.run("sh", "-c", UNPLUG)
             print(file=client.stdin, flush=True)
         assert cluster.ask("kv2", "MSET redis second http second grpc second") == ["OK"]
-        # The manual promises this for a client that is unreachable for 3 s.
-        time.sleep(4)
+        time.sleep(HIDDEN_CUT_SECS)
         machine.run("sh", "-c", f"{CUT.format('delete')} && {PLUG}")
         until(lambda: not machine.run("ss", "--no-header", "--tcp", "state", "fin-wait-1"), "the retransmissions")
         machine.run(*wait_for_whole_cluster)

@@ -14,7 +14,7 @@ use crate::api::options::Options;
 use crate::error::ConnectionError;
 use crate::net::connection::FinalCounts;
 use crate::net::connection_pool::ConnectionPool;
-use batchkv_protocol::interruptions::{NOTICE_TIME, Presence};
+use batchkv_protocol::interruptions::{CallerState, NOTICE_TIME};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -102,7 +102,7 @@ impl ExactlyOnce {
             if timeout_at(next_look, &mut finished).await.is_ok() {
                 return;
             }
-            if may_depart && execution.presence() == Presence::Departed {
+            if may_depart && execution.caller_state() == CallerState::Departed {
                 may_depart = false;
                 self.sender()
                     .abort_unless_answered_soon(execution.partitions());

@@ -6,7 +6,7 @@ use super::remote_caller::RemoteCaller;
 use crate::api::answers::{AnswerSlot, Answers, RequestOutcomes};
 use crate::api::batch::Batch;
 use crate::error::ConnectionError;
-use batchkv_protocol::interruptions::Presence;
+use batchkv_protocol::interruptions::CallerState;
 use batchkv_protocol::{Partitioning, Refusal};
 use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -81,9 +81,9 @@ impl Execution {
         self.parts.iter().map(|part| part.group_kind().partition)
     }
 
-    pub(super) fn presence(&self) -> Presence {
+    pub(super) fn caller_state(&self) -> CallerState {
         let caller = self.remote_caller.as_ref();
-        caller.map_or(Presence::Connected, |caller| caller.presence())
+        caller.map_or(CallerState::Connected, |caller| caller.caller_state())
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
@@ -153,8 +153,8 @@ impl DuePart {
         is_left
     }
 
-    pub(super) fn presence(&self) -> Presence {
-        self.execution.presence()
+    pub(super) fn caller_state(&self) -> CallerState {
+        self.execution.caller_state()
     }
 
     /// Whether the caller still waits for the answers.

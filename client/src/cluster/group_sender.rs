@@ -25,7 +25,7 @@ use crate::error::{ConnectionError, Loss};
 use crate::net::connection::Connection;
 use crate::net::connection_pool::ConnectionPool;
 use crate::routing::routing_table::RoutingTable;
-use batchkv_protocol::interruptions::{NOTICE_TIME, Presence};
+use batchkv_protocol::interruptions::{CallerState, NOTICE_TIME};
 use batchkv_protocol::partition_map::Ownership;
 use batchkv_protocol::{Ack, Answer, GroupOptions, Refusal, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
@@ -252,7 +252,7 @@ impl<G: PartitionGroup> GroupSender<G> {
     /// Sends a group now, or as soon as that is possible, until it is settled or its deadline has passed.
     pub fn send(self: &Arc<Self>, group: G) {
         let group = Box::new(InFlightGroup::new(Arc::clone(self), group));
-        if group.group.presence() != Presence::Connected {
+        if group.group.caller_state() != CallerState::Connected {
             self.deliver_later(group);
         } else if let Err((group, _)) = self.try_send(group) {
             self.deliver_later(group);
@@ -412,11 +412,11 @@ impl<G: PartitionGroup> GroupSender<G> {
             return group.give_up();
         }
         loop {
-            if group.group.presence() == Presence::Uncertain {
+            if group.group.caller_state() == CallerState::Uncertain {
                 sleep(NOTICE_TIME).await;
             }
             let is_unwanted = !group.was_sent && !group.group.is_wanted();
-            if is_unwanted || group.group.presence() == Presence::Departed {
+            if is_unwanted || group.group.caller_state() == CallerState::Departed {
                 return group.give_up();
             }
             let settled = self.settled.load(Ordering::Relaxed);

@@ -2,7 +2,7 @@
 
 use crate::api::options::Reads;
 use crate::wire::pipelined_request::PipelinedRequest;
-use batchkv_protocol::interruptions::Presence;
+use batchkv_protocol::interruptions::CallerState;
 use batchkv_protocol::{Ack, Answer};
 use std::time::Duration;
 
@@ -38,8 +38,8 @@ pub trait PartitionGroup: PipelinedRequest + Sized {
     }
 
     /// The group is sent or resent only while its callers are connected.
-    fn presence(&self) -> Presence {
-        Presence::Connected
+    fn caller_state(&self) -> CallerState {
+        CallerState::Connected
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::fmt::Debug;
 
-use batchkv_protocol::interruptions::Presence;
+use batchkv_protocol::interruptions::CallerState;
 
 /// The sender asks it before each sending of a forwarded batch.
 pub trait RemoteCaller: Debug + Send + Sync {
     /// A departure is final, and withdraws the batch.
-    fn presence(&self) -> Presence;
+    fn caller_state(&self) -> CallerState;
 }

@@ -16,7 +16,7 @@ use crate::net::connection_pool::ConnectionPool;
 use crate::wire::operation_kind::{AnswerMismatch, OperationKind};
 use crate::wire::pipelined_request::{LostRequest, PipelinedRequest};
 use batchkv_protocol::group_options::VERSION_BYTES;
-use batchkv_protocol::interruptions::Presence;
+use batchkv_protocol::interruptions::CallerState;
 use batchkv_protocol::{Answer, AnswerFrame, Freshness, Refusal, RequestWriter};
 use std::iter::repeat_n;
 use std::ops::Range;
@@ -214,10 +214,10 @@ impl PartitionGroup for SharedGroup {
         self.parts.iter().any(|part| part.due.is_wanted())
     }
 
-    /// The least certain presence among the callers of the group's batches.
-    fn presence(&self) -> Presence {
-        let presences = self.parts.iter().map(|part| part.due.presence());
-        presences.fold(Presence::Connected, Ord::max)
+    /// The least certain state among the callers of the group's batches.
+    fn caller_state(&self) -> CallerState {
+        let states = self.parts.iter().map(|part| part.due.caller_state());
+        states.fold(CallerState::Connected, Ord::max)
     }
 }
 
@@ -287,9 +287,12 @@ impl PipelinedRequest for SharedGroup {
         }
         // If a withdrawal has ended a group that certainly had no effect, the other parts are sent again without it.
         let is_regrouped = outcome.as_ref().is_err_and(|lost| lost.sent == 0)
-            && self.presence() == Presence::Departed;
+            && self.caller_state() == CallerState::Departed;
         let end = |mut part: GroupPart| {
-            if is_regrouped && part.due.presence() != Presence::Departed && part.due.is_wanted() {
+            if is_regrouped
+                && part.due.caller_state() != CallerState::Departed
+                && part.due.is_wanted()
+            {
                 return Some(part.due);
             }
             let Range { start, end } = part.range;

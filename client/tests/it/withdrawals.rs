@@ -3,7 +3,7 @@
 use crate::cluster::connect;
 use batchkv_client::internal::cluster::remote_caller::RemoteCaller;
 use batchkv_client::protocol::Refusal;
-use batchkv_client::protocol::interruptions::Presence;
+use batchkv_client::protocol::interruptions::CallerState;
 use batchkv_client::{Answers, Batch, Client, Outcome};
 use batchkv_fakes::cluster::{Act, FakeCluster};
 use std::sync::Arc;
@@ -23,11 +23,11 @@ impl Caller {
 }
 
 impl RemoteCaller for Caller {
-    fn presence(&self) -> Presence {
+    fn caller_state(&self) -> CallerState {
         if self.has_left.load(SeqCst) {
-            Presence::Departed
+            CallerState::Departed
         } else {
-            Presence::Connected
+            CallerState::Connected
         }
     }
 }

@@ -22,7 +22,7 @@ const BACKLOG_TIME: Duration = Duration::from_secs(1);
 
 /// Whether a client's requests may still be executed, from the most certain case to the least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Presence {
+pub enum CallerState {
     /// They may be executed.
     Connected,
     /// The member was just interrupted, and may not have noticed the client's close yet. Ask again after [`NOTICE_TIME`].

@@ -27,7 +27,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_health::server::HealthReporter;
 
-use crate::departure::{DepartureCheck, DepartureWatch};
+use crate::departure::{DepartureDetector, DepartureWatch};
 use crate::fault::{Fault, FaultKind};
 use crate::grpc::{Services, end_health, report_health};
 use crate::http;
@@ -115,7 +115,7 @@ impl Gateway {
         })
     }
 
-    /// Serves a connection until it ends, and reports each read to `meter`. Only a member has a `departure_check`.
+    /// Serves a connection until it ends, and reports each read to `meter`. Only a member has a `departure_detector`.
     pub fn serve(
         self: Arc<Self>,
         protocol: Protocol,
@@ -123,7 +123,7 @@ impl Gateway {
         peer: PeerAccess,
         share: MemoryShare,
         meter: ReadMeter,
-        departure_check: Option<DepartureCheck>,
+        departure_detector: Option<Box<dyn DepartureDetector>>,
     ) -> SendFuture<'static, ()> {
         let stopping = self.stopping.subscribe();
         if *stopping.borrow() {
@@ -138,7 +138,7 @@ impl Gateway {
             peer,
             gateway: self,
             memory: memory.clone(),
-            departure: DepartureWatch::new(departure_check, stream.stream.clone()),
+            departure: DepartureWatch::new(departure_detector, stream.stream.clone()),
             requests: AtomicU64::new(0),
         });
         let store = connection.gateway.store.clone();

@@ -1,9 +1,9 @@
 //! Drops a write whose client has departed. hyper does not read while an HTTP request waits, and it hides the socket.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use batchkv_client::protocol::interruptions::{
-    DEPARTURE_CHECK_TIME, DEPARTURE_TEXT, NOTICE_TIME, Presence,
+    CallerState, DEPARTURE_CHECK_TIME, DEPARTURE_TEXT, NOTICE_TIME,
 };
 use tokio::net::TcpStream;
 use tokio::time::sleep;
@@ -11,19 +11,32 @@ use tokio::time::sleep;
 use crate::fault::{Fault, FaultKind};
 use crate::metered_stream::SharedStream;
 
-/// Tells whether the peer has closed this socket around an [interruption](batchkv_client::protocol::interruptions) of the member.
-pub type DepartureCheck = Box<dyn FnMut(&TcpStream) -> Presence + Send>;
+/// The server implements this for each connection of a member.
+pub trait DepartureDetector: Send {
+    /// Tells whether the peer has closed `socket` around an [interruption](batchkv_client::protocol::interruptions) of the member.
+    /// It may shorten the socket's timeouts.
+    fn check_waiting(&mut self, socket: &TcpStream) -> CallerState;
 
-/// Watches one connection. Only a member has a check.
+    /// Restores the socket's timeouts.
+    fn end_wait(&mut self, socket: &TcpStream);
+}
+
+/// Watches one connection. Only a member has a detector.
 pub(crate) struct DepartureWatch {
-    check: Option<Mutex<DepartureCheck>>,
+    detector: Option<Mutex<Box<dyn DepartureDetector>>>,
     stream: SharedStream,
 }
 
+/// The wait of one write. It ends on drop, because a gRPC client may cancel its call and keep the connection.
+struct Wait<'a> {
+    detector: &'a Mutex<Box<dyn DepartureDetector>>,
+    stream: &'a SharedStream,
+}
+
 impl DepartureWatch {
-    pub(crate) fn new(check: Option<DepartureCheck>, stream: SharedStream) -> Self {
-        let check = check.map(Mutex::new);
-        Self { check, stream }
+    pub(crate) fn new(detector: Option<Box<dyn DepartureDetector>>, stream: SharedStream) -> Self {
+        let detector = detector.map(Mutex::new);
+        Self { detector, stream }
     }
 
     /// Runs `write`, unless the client departs first.
@@ -31,22 +44,22 @@ impl DepartureWatch {
         &self,
         write: impl Future<Output = T>,
     ) -> Result<T, Fault> {
-        let Some(check) = &self.check else {
+        let Some(detector) = &self.detector else {
             return Ok(write.await);
         };
-        let presence = || {
-            let mut check = check.lock().unwrap_or_else(PoisonError::into_inner);
-            check(self.stream.lock().socket())
+        let wait = Wait {
+            detector,
+            stream: &self.stream,
         };
-        let mut current = presence();
-        if current == Presence::Uncertain {
+        let mut state = wait.check();
+        if state == CallerState::Uncertain {
             sleep(NOTICE_TIME).await;
-            current = presence();
+            state = wait.check();
         }
         let departure = async {
-            while current != Presence::Departed {
+            while state != CallerState::Departed {
                 sleep(DEPARTURE_CHECK_TIME).await;
-                current = presence();
+                state = wait.check();
             }
         };
         tokio::select! {
@@ -54,5 +67,21 @@ impl DepartureWatch {
             () = departure => Err(Fault::new(FaultKind::Unknown, DEPARTURE_TEXT)),
             result = write => Ok(result),
         }
+    }
+}
+
+impl Wait<'_> {
+    fn check(&self) -> CallerState {
+        self.detector().check_waiting(self.stream.lock().socket())
+    }
+
+    fn detector(&self) -> MutexGuard<'_, Box<dyn DepartureDetector>> {
+        self.detector.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        self.detector().end_wait(self.stream.lock().socket());
     }
 }

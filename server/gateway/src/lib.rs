@@ -25,7 +25,7 @@ mod rights;
 mod store;
 
 pub use connections::{Gateway, Protocol, refuse};
-pub use departure::DepartureCheck;
+pub use departure::DepartureDetector;
 pub use memory::SHORT_BYTES_MAX;
 pub use metered_stream::ReadMeter;
 pub use store::{Backend, RequestReservation, RequestReservationFactory};

@@ -5,48 +5,48 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use batchkv_client::internal::cluster::remote_caller::RemoteCaller;
-use batchkv_protocol::interruptions::{Interruptions, NOTICE_TIME, Presence};
+use batchkv_protocol::interruptions::{CallerState, Interruptions, NOTICE_TIME};
 
 /// A caller withdraws its batch if it leaves, and the member was [interrupted](batchkv_protocol::interruptions) since the batch began.
 #[derive(Debug)]
 pub(super) struct ForwardedCaller {
     /// A weak reference to an object of the caller. The caller has left once that object is dropped.
-    token: Weak<dyn Any + Send + Sync>,
+    guard: Weak<dyn Any + Send + Sync>,
     began: Instant,
     interruptions: Arc<Interruptions>,
 }
 
 impl ForwardedCaller {
     pub(super) fn new(
-        token: Weak<dyn Any + Send + Sync>,
+        guard: Weak<dyn Any + Send + Sync>,
         interruptions: Arc<Interruptions>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            token,
+            guard,
             began: now(),
             interruptions,
         })
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        self.token.strong_count() > 0
+        self.guard.strong_count() > 0
     }
 }
 
 impl RemoteCaller for ForwardedCaller {
-    fn presence(&self) -> Presence {
+    fn caller_state(&self) -> CallerState {
         let now = now();
         if !self.interruptions.may_have_delayed(self.began, now) {
-            return Presence::Connected;
+            return CallerState::Connected;
         }
         if !self.is_waiting() {
-            return Presence::Departed;
+            return CallerState::Departed;
         }
         let recently = now.checked_sub(NOTICE_TIME).unwrap_or(now);
         if self.interruptions.has_standstill(recently, now) {
-            return Presence::Uncertain;
+            return CallerState::Uncertain;
         }
-        Presence::Connected
+        CallerState::Connected
     }
 }
 

@@ -53,10 +53,10 @@ impl Forwarder {
         })
     }
 
-    /// A caller that waits for a batch from now on, until it drops `token`.
-    pub(super) fn caller(&self, token: &Arc<impl Any + Send + Sync>) -> Arc<ForwardedCaller> {
-        let token = Arc::downgrade(token);
-        ForwardedCaller::new(token, Arc::clone(&self.interruptions))
+    /// A caller that waits for a batch from now on, until it drops `guard`.
+    pub(super) fn caller(&self, guard: &Arc<impl Any + Send + Sync>) -> Arc<ForwardedCaller> {
+        let guard = Arc::downgrade(guard);
+        ForwardedCaller::new(guard, Arc::clone(&self.interruptions))
     }
 
     /// The answers to a batch in which `count` operations return values.
@@ -65,8 +65,8 @@ impl Forwarder {
             count,
             bytes_each: 0,
         };
-        let token = Arc::new(());
-        self.execute_awaiting(values, batch, self.caller(&token))
+        let guard = Arc::new(());
+        self.execute_awaiting(values, batch, self.caller(&guard))
             .await
     }
 

@@ -31,7 +31,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use batchkv_protocol::interruptions::{Interruptions, Presence};
+use batchkv_protocol::interruptions::{CallerState, Interruptions};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{Counters, SendBuffer};
 use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, PeerAccess, SecureStream};
@@ -300,10 +300,10 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
 
     async fn converse(&mut self) -> ConnectionEnd {
         loop {
-            match self.presence() {
-                Presence::Connected => {}
-                Presence::Uncertain if !self.has_departed_after_input().await => {}
-                Presence::Uncertain | Presence::Departed => return self.drop_requests(),
+            match self.caller_state() {
+                CallerState::Connected => {}
+                CallerState::Uncertain if !self.has_departed_after_input().await => {}
+                CallerState::Uncertain | CallerState::Departed => return self.drop_requests(),
             }
             let progress = self.answer();
             self.publish_counters();

@@ -12,7 +12,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use batchkv_protocol::interruptions::{Interruptions, NOTICE_TIME, Presence};
+use batchkv_protocol::interruptions::{CallerState, Interruptions, NOTICE_TIME};
 use nix::libc::POLLRDHUP;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::net::TcpStream;
@@ -48,37 +48,42 @@ impl DepartureCheck {
     /// Judges by the interruptions since the last check. Call it only while there are requests, because those may have been delayed.
     /// It costs a system call only after an interruption.
     #[inline]
-    pub(crate) fn check(&mut self, socket: &TcpStream) -> Presence {
+    pub(crate) fn check(&mut self, socket: &TcpStream) -> CallerState {
         let now = Instant::now();
         let oldest = now.checked_sub(RETRANSMISSION_TIME);
         let checked_at = replace(&mut self.checked_at, now);
         let since = oldest.map_or(checked_at, |oldest| oldest.max(checked_at));
-        if let Some(keepalive) = self
-            .fast_keepalive
-            .take_if(|_| !self.interruptions.is_isolated())
-        {
-            keepalive.stop(socket);
-        }
         if self.uncertain_until.is_none() && !self.interruptions.may_have_delayed(since, now) {
-            return Presence::Connected;
+            return CallerState::Connected;
         }
         if is_input_closed(socket) {
-            return Presence::Departed;
+            return CallerState::Departed;
         }
         if self.interruptions.has_happened(since, now) {
             self.uncertain_until = Some(now + NOTICE_TIME);
         }
         self.uncertain_until.take_if(|until| *until <= now);
         self.uncertain_until
-            .map_or(Presence::Connected, |_| Presence::Uncertain)
+            .map_or(CallerState::Connected, |_| CallerState::Uncertain)
     }
 
     /// As [`check`](Self::check), for a peer that waits for answers. If it is unreachable during an isolation, it soon counts as departed.
-    pub(crate) fn check_waiting(&mut self, socket: &TcpStream) -> Presence {
-        if self.fast_keepalive.is_none() && self.interruptions.is_isolated() {
+    /// Call [`end_wait`](Self::end_wait) when the answers are ready.
+    pub(crate) fn check_waiting(&mut self, socket: &TcpStream) -> CallerState {
+        if !self.interruptions.is_isolated() {
+            self.end_wait(socket);
+        } else if self.fast_keepalive.is_none() {
             self.fast_keepalive = Some(FastKeepalive::start(socket));
         }
         self.check(socket)
+    }
+
+    /// Restores the usual timeouts, because the short ones would close the connection of a peer that reads slowly.
+    #[inline]
+    pub(crate) fn end_wait(&mut self, socket: &TcpStream) {
+        if let Some(keepalive) = self.fast_keepalive.take() {
+            keepalive.stop(socket);
+        }
     }
 }
 

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
 use batchkv_gateway::{
-    Backend, Gateway, Protocol, ReadMeter, RequestReservation, RequestReservationFactory, refuse,
+    Backend, DepartureDetector, Gateway, Protocol, ReadMeter, RequestReservation,
+    RequestReservationFactory, refuse,
 };
+use batchkv_protocol::interruptions::CallerState;
 use batchkv_protocol::{Partitioning, Refusal};
+use tokio::net::TcpStream;
 
 use crate::budget::Budget;
 use crate::budget::reservations::SHORT_BYTES_MAX;
@@ -174,10 +177,18 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
     let meter: ReadMeter = Box::new(move |socket, bytes| buffer.received(socket, bytes));
     let gateway = context.gateway.clone();
     let check = context.interruptions.clone().map(DepartureCheck::new);
-    let check = check.map(|mut check| -> batchkv_gateway::DepartureCheck {
-        Box::new(move |socket| check.check_waiting(socket))
-    });
+    let detector = check.map(|check| Box::new(check) as Box<dyn DepartureDetector>);
     gateway
-        .serve(protocol, stream, peer, share, meter, check)
+        .serve(protocol, stream, peer, share, meter, detector)
         .await;
+}
+
+impl DepartureDetector for DepartureCheck {
+    fn check_waiting(&mut self, socket: &TcpStream) -> CallerState {
+        Self::check_waiting(self, socket)
+    }
+
+    fn end_wait(&mut self, socket: &TcpStream) {
+        Self::end_wait(self, socket);
+    }
 }

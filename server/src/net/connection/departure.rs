@@ -1,7 +1,7 @@
 //! Ends a connection whose peer has [departed](crate::net::departure_check), before any more of its requests are executed.
 
 use batchkv_protocol::interruptions::{
-    DEPARTURE_CHECK_TIME, DEPARTURE_TEXT, NOTICE_TIME, Presence,
+    CallerState, DEPARTURE_CHECK_TIME, DEPARTURE_TEXT, NOTICE_TIME,
 };
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -15,9 +15,9 @@ use crate::net::dyn_executor::DynExecutor;
 impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     /// Checks the peer before its input is executed.
     #[inline]
-    pub(super) fn presence(&mut self) -> Presence {
+    pub(super) fn caller_state(&mut self) -> CallerState {
         if self.input.is_empty() && !self.session.has_pending() {
-            return Presence::Connected;
+            return CallerState::Connected;
         }
         self.ask(DepartureCheck::check)
     }
@@ -30,7 +30,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
             return false;
         }
         let has_ended = timeout(NOTICE_TIME, self.read_ahead_to_end()).await.is_ok();
-        has_ended || self.ask(DepartureCheck::check) == Presence::Departed
+        has_ended || self.ask(DepartureCheck::check) == CallerState::Departed
     }
 
     /// Waits until the session has further answers, unless the peer departs first.
@@ -42,26 +42,30 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         }
         tokio::select! {
             biased;
-            () = completed => Ok(()),
-            () = self.await_departure() => Err(self.drop_requests()),
+            () = completed => {}
+            () = self.await_departure() => return Err(self.drop_requests()),
         }
+        if let Some(check) = &mut self.departure_check {
+            check.end_wait(self.stream.socket());
+        }
+        Ok(())
     }
 
     async fn await_departure(&mut self) {
         loop {
             sleep(DEPARTURE_CHECK_TIME).await;
             match self.ask(DepartureCheck::check_waiting) {
-                Presence::Departed => return,
-                Presence::Uncertain if self.has_departed_after_input().await => return,
-                Presence::Uncertain | Presence::Connected => {}
+                CallerState::Departed => return,
+                CallerState::Uncertain if self.has_departed_after_input().await => return,
+                CallerState::Uncertain | CallerState::Connected => {}
             }
         }
     }
 
     #[inline]
-    fn ask(&mut self, check: fn(&mut DepartureCheck, &TcpStream) -> Presence) -> Presence {
+    fn ask(&mut self, check: fn(&mut DepartureCheck, &TcpStream) -> CallerState) -> CallerState {
         let departure_check = self.departure_check.as_mut();
-        departure_check.map_or(Presence::Connected, |it| check(it, self.stream.socket()))
+        departure_check.map_or(CallerState::Connected, |it| check(it, self.stream.socket()))
     }
 
     /// A peer that still reads learns why its requests get no answers.

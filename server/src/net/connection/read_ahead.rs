@@ -111,7 +111,9 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
 
     /// Ready at the end of the input, or when the socket fails. At the limit it waits for ever. Cancelling it loses nothing.
     pub(super) async fn read_ahead_to_end(&mut self) {
+        // A peer that sends nothing more takes no chunk.
         while self.session.may_read_ahead()
+            && self.stream.socket().readable().await.is_ok()
             && let Some(chunk) = self.ahead.unfilled(&self.context.budget)
         {
             match self.stream.read(&mut chunk.bytes[chunk.end..]).await {
