@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from logged_servers import LONE_MEMBER, Servers
+from logged_servers import LONE_MEMBER, Servers, wait_until
 from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, Launcher, run
 from test_target_refusals import MEMCACHED, REDIS, store
 
@@ -21,11 +21,18 @@ CLIENT = PROGRAMS / "batchkv-client"
 SHORT = ("--records", "100", "--operations", "100", "--tasks", "2", "--batch-size", "64")
 FINDING = "that no benchmark wrote; the first is the key"
 EVICTION = "the store evicts records when it is full"
+ONE_AT_RISK = "up to 1 of its records"
+CACHE = ("--max-memory", "64MiB", "--when-full", "evict")
+OVERFILLING = ("--cache", "--records", "2000", "--value-bytes", "50000")
+FILLING = ("--chooser", "uniform", "--operations", "4000")
+TINY = ("--key-prefix", "tiny:", "--value-bytes", "50000", "--records", "2")
 
 
 def refusal(*words: str) -> str:
     """The error output of a run without a terminal that refuses to start. It is empty if the run succeeds."""
-    done = subprocess.run([CLIENT, *SHORT, *words], input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+    done = subprocess.run(
+        [CLIENT, *SHORT, *words], input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False
+    )
     assert done.returncode == (2 if FINDING in done.stderr or EVICTION in done.stderr else 0), done.stdout + done.stderr
     return done.stderr
 
@@ -79,7 +86,9 @@ def test_a_script_is_refused_but_not_for_the_values_of_earlier_runs(servers: Ser
         ("c70000", "42", "--mix incr=1 --records 70001", True),
     ],
 )
-def test_it_looks_at_the_keys_that_the_run_may_write(servers: Servers, key: str, value: str, words: str, is_found: bool) -> None:
+def test_it_looks_at_the_keys_that_the_run_may_write(
+    servers: Servers, key: str, value: str, words: str, is_found: bool
+) -> None:
     server = servers.start()
     server.ask("SET", key, value)
     assert (f"{FINDING} '{key}'" in refusal("--hosts", server.host, *words.split())) == is_found
@@ -168,7 +177,9 @@ def test_the_launcher_keeps_the_records_in_a_data_directory(real: Launcher, serv
     server.kill()
     words = ("--local", "--no-plots", "--data-dir", str(tmp_path / "data"), *SHORT)
     done = real.run(*words)
-    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, done.stdout + done.stderr
+    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, (
+        done.stdout + done.stderr
+    )
     assert real.run(*words, "--overwrite").returncode == 0
 
 
@@ -186,9 +197,21 @@ def test_a_study_in_a_script_is_refused(servers: Servers, tmp_path: Path, study:
     server = servers.start()
     server.ask("SET", "17", "seventeen")
     name, *words = study.format(resp=server.addresses["redis"], host=server.host).split()
-    command = [CHECKOUT / "run-study.sh", name, "--bin-dir", PROGRAMS, "--studies", tmp_path, *words, "--records", "100"]
+    command = [
+        CHECKOUT / "run-study.sh",
+        name,
+        "--bin-dir",
+        PROGRAMS,
+        "--studies",
+        tmp_path,
+        *words,
+        "--records",
+        "100",
+    ]
     done = subprocess.run(command, input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
-    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, done.stdout + done.stderr
+    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, (
+        done.stdout + done.stderr
+    )
     assert server.ask("DBSIZE") == b":1\r\n" and b"seventeen" in server.ask("GET", "17")
 
 
@@ -204,7 +227,9 @@ def test_records_of_redis_that_a_get_cannot_show_are_found() -> None:
         for options in (("--overwrite",), ("--target-options", "multi")):
             assert refusal(flag, url, *options) == ""
         # The keys below 100 can only be written.
-        subprocess.run(["redis-cli", "-u", url, "ACL", "SETUSER", "default", "resetkeys", "~???*", "(+set ~*)"], check=True)
+        subprocess.run(
+            ["redis-cli", "-u", url, "ACL", "SETUSER", "default", "resetkeys", "~???*", "(+set ~*)"], check=True
+        )
         assert "100 of the run's keys cannot be read" in refusal(flag, url, "--mix", "update=1", "--no-verify")
 
 
@@ -213,7 +238,9 @@ def test_records_of_redis_that_a_get_cannot_show_are_found() -> None:
 def test_a_no_ends_a_study_and_a_yes_outlasts_the_idle_connections(servers: Servers, tmp_path: Path) -> None:
     flag, url = servers.enter_context(stores.running("redis", PROGRAMS)).words[:2]
     subprocess.run(["redis-cli", "-u", url, "SET", "17", "mine"], check=True)
-    study, user = at_the_question(servers, CHECKOUT / "run-study.sh", "stores", url, "--bin-dir", PROGRAMS, "--studies", tmp_path)
+    study, user = at_the_question(
+        servers, CHECKOUT / "run-study.sh", "stores", url, "--bin-dir", PROGRAMS, "--studies", tmp_path
+    )
     os.write(user, b"n\n")
     assert study.wait(RUN_SECS_MAX) == 130
     assert subprocess.check_output(["redis-cli", "-u", url, "GET", "17"]) == b"mine\n"
@@ -223,22 +250,21 @@ def test_a_no_ends_a_study_and_a_yes_outlasts_the_idle_connections(servers: Serv
     assert client.wait(RUN_SECS_MAX) == 0
 
 
-def check_eviction_guard(address: tuple[str, str], store_a_record: Callable[[], object]) -> None:
+def check_eviction_guard(address: tuple[str, ...], store_a_record: Callable[[], object]) -> None:
     """The store has 20 to 64 MiB. Its own earlier records do not stop a run, and nor do others if the run's records fit beside them."""
-    large = (*address, "--key-prefix", "b:", "--cache", "--records", "2000", "--value-bytes", "50000", "--warmup-secs", "0")
-    for _ in range(2):
-        assert refusal(*large) == ""
+    large = (*address, "--key-prefix", "b:", *OVERFILLING)
+    for records in ("3000", "2000"):
+        assert refusal(*large, "--records", records) == ""
     store_a_record()
     said = refusal(*large)
-    assert EVICTION in said and "than the run's are 1." in said and "--overwrite" in said
-    assert refusal(*address, "--key-prefix", "small:", "--warmup-secs", "0") == ""
+    assert ONE_AT_RISK in said and "--overwrite" in said
+    assert refusal(*address, *TINY) == ""
     assert refusal(*large, "--overwrite") == ""
 
 
 @pytest.mark.parametrize("is_cluster", [False, pytest.param(True, marks=pytest.mark.full)])
 def test_a_run_does_not_make_batchkv_evict_other_records(servers: Servers, is_cluster: bool) -> None:
-    flags = ("--max-memory", "64MiB", "--when-full", "evict")
-    server = servers.three("--partitions", 2, *flags)[0] if is_cluster else servers.start(*flags)
+    server = servers.three("--partitions", 2, *CACHE)[0] if is_cluster else servers.start(*CACHE)
 
     def store_a_record() -> None:
         server.ask("SET", "session", "mine")
@@ -252,11 +278,17 @@ def test_a_run_does_not_make_batchkv_evict_other_records(servers: Servers, is_cl
 @pytest.mark.parametrize(
     ("scheme", "command", "write"),
     [
-        ("redis", f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", b"SELECT 2\r\nSET session mine\r\nQUIT\r\n"),
+        (
+            "redis",
+            f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru",
+            b"SELECT 2\r\nSET session mine\r\nQUIT\r\n",
+        ),
         ("memcached", MEMCACHED, b"set session 0 0 4\r\nmine\r\nquit\r\n"),
     ],
 )
-def test_a_run_does_not_make_another_cache_evict_other_records(tmp_path: Path, scheme: str, command: str, write: bytes) -> None:
+def test_a_run_does_not_make_another_cache_evict_other_records(
+    tmp_path: Path, scheme: str, command: str, write: bytes
+) -> None:
     with store(command, tmp_path) as address:
 
         def store_a_record() -> None:
@@ -267,17 +299,93 @@ def test_a_run_does_not_make_another_cache_evict_other_records(tmp_path: Path, s
         check_eviction_guard(("--target", f"{scheme}://{address}"), store_a_record)
 
 
+@pytest.mark.parametrize(
+    "words",
+    [
+        "--records 600 --value-bytes 50000",
+        "--workload D --value-bytes 1000",
+        "--workload D --key-prefix d: --value-bytes 10000",
+    ],
+)
+def test_runs_that_fit_beside_the_records_of_a_cache_need_no_consent(servers: Servers, words: str) -> None:
+    server = servers.start(*CACHE)
+    server.ask("SET", "session", "mine")
+    for _ in range(2):
+        assert refusal("--hosts", server.host, *words.split()) == ""
+    assert server.ask("GET", "session") == b"$4\r\nmine\r\n"
+
+
+def test_the_question_names_both_an_overwrite_and_an_eviction(servers: Servers) -> None:
+    server = servers.start(*CACHE)
+    server.ask("MSET", "17", "mine", "session", "mine")
+    said = refusal("--hosts", server.host, *OVERFILLING)
+    assert f"{FINDING} '17'" in said and EVICTION in said
+    assert EVICTION not in refusal("--hosts", server.host)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("scheme", "command"),
+    [("redis", f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru"), ("memcached", MEMCACHED)],
+)
+def test_a_cache_that_is_full_of_earlier_runs_admits_only_runs_with_their_keys(
+    tmp_path: Path, scheme: str, command: str
+) -> None:
+    with store(command, tmp_path) as address:
+        for records in ("2000", "4000", "2000", "2000"):
+            assert refusal("--target", f"{scheme}://{address}", *OVERFILLING, *FILLING, "--records", records) == ""
+        assert EVICTION in refusal("--target", f"{scheme}://{address}", *TINY)
+
+
+def test_a_tiny_run_does_not_make_a_full_batchkv_evict(servers: Servers) -> None:
+    server = servers.start(*CACHE)
+    assert refusal("--hosts", server.host, *OVERFILLING, *FILLING) == ""
+    assert EVICTION in refusal("--hosts", server.host, *TINY)
+
+
+@pytest.mark.full
+def test_a_cluster_without_one_member_counts_all_its_records(servers: Servers) -> None:
+    member, _, killed = servers.three("--partitions", 2, *CACHE)
+    words = ("--hosts", member.host, "--value-bytes", "50000")
+    assert refusal(*words, "--records", "50") == ""
+    member.ask("SET", "session", "mine")
+    run("batchkv-admin", "--hosts", member.host, "verify")
+    killed.kill()
+    wait_until("new leaders", lambda: member.ask("MGET", *map(str, range(1000, 1020))).startswith(b"*20"))
+    assert ONE_AT_RISK in refusal(*words, *OVERFILLING)
+
+
+@pytest.mark.full
+def test_the_replies_in_flight_count_against_the_memory_of_redis(tmp_path: Path) -> None:
+    with store(f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", tmp_path) as address:
+        subprocess.run(["redis-cli", "-u", f"redis://{address}", "SET", "session", "mine"], check=True)
+        words = ("--target", f"redis://{address}", "--value-bytes", "100000", "--operations", "2000")
+        assert refusal(*words, "--in-flight", "16") == ""
+        for only_reads in ((), ("--no-load", "--workload", "C")):
+            assert ONE_AT_RISK in refusal(*words, "--tasks", "8", *only_reads)
+
+
+@pytest.mark.full
+def test_a_started_cache_keeps_the_records_of_another_database(real: Launcher, tmp_path: Path) -> None:
+    files = f"--dir {tmp_path} --appendonly yes --appendfsync always"
+    with store(f"{REDIS} {files}", tmp_path) as address:
+        subprocess.run(["redis-cli", "-u", f"redis://{address}/3", "SET", "session", "mine"], check=True)
+    flags = f"{files} --maxmemory 16mb --maxmemory-policy allkeys-lru"
+    done = real.run("--local", "--no-plots", "--store", "redis", "--server-args", flags, *SHORT, *OVERFILLING)
+    assert done.returncode == 2 and EVICTION in done.stderr, done.stdout + done.stderr
+
+
 @pytest.mark.full
 def test_several_clients_find_one_record_among_those_of_an_earlier_run(real: Launcher, servers: Servers) -> None:
     """The clients' shares of the earlier records differ, since their number is odd."""
-    server = servers.start("--max-memory", "64MiB", "--when-full", "evict")
+    server = servers.start(*CACHE)
     address = ("--servers", "0", "--clients", "2", "--hosts", server.host, "--no-plots")
-    words = (*address, *SHORT, "--records", "701", "--value-bytes", "50000")
+    words = (*address, *SHORT, "--records", "1001", "--value-bytes", "50000")
     for _ in range(2):
         assert real.run(*words).returncode == 0
     server.ask("SET", "session", "mine")
     done = real.run(*words)
-    assert done.returncode == 2 and "than the run's are 1." in done.stderr, done.stdout + done.stderr
+    assert done.returncode == 2 and ONE_AT_RISK in done.stderr, done.stdout + done.stderr
 
 
 @pytest.mark.full
@@ -285,26 +393,30 @@ def test_a_memcached_that_never_evicts_needs_no_consent(tmp_path: Path) -> None:
     with store(f"{MEMCACHED} --disable-evictions", tmp_path) as address:
         words = ("--target", f"memcached://{address}", "--warmup-secs", "0")
         assert refusal(*words, "--key-prefix", "other:") == ""
-        assert refusal(*words, "--cache", "--records", "2000", "--value-bytes", "50000") == ""
+        assert refusal(*words, *OVERFILLING) == ""
 
 
 @pytest.mark.full
 def test_an_empty_database_does_not_hide_the_records_of_another_one(tmp_path: Path) -> None:
     with store(f"{REDIS} --maxmemory 8mb --maxmemory-policy allkeys-lru", tmp_path) as address:
         subprocess.run(["redis-cli", "-u", f"redis://{address}/2", "SET", "session", "mine"], check=True)
-        for words in (("--records", "1M"), ("--no-load", "--mix", "insert=1")):
+        for words in (("--records", "1M"), ("--no-load", "--mix", "insert=1", "--operations", "1M")):
             assert EVICTION in refusal("--target", f"redis://{address}", *words)
         assert refusal("--target", f"redis://{address}") == ""
 
 
 @pytest.mark.full
-def test_a_store_that_the_launcher_starts_keeps_the_records_in_its_files(real: Launcher, servers: Servers, tmp_path: Path) -> None:
+def test_a_store_that_the_launcher_starts_keeps_the_records_in_its_files(
+    real: Launcher, servers: Servers, tmp_path: Path
+) -> None:
     server = servers.start("--data-dir", tmp_path / "data")
     server.ask("SET", "17", "seventeen")
     server.kill()
     words = ("--local", "--no-plots", "--store", "batchkv-resp", "--server-args", f"--data-dir {tmp_path}/data", *SHORT)
     done = real.run(*words)
-    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, done.stdout + done.stderr
+    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, (
+        done.stdout + done.stderr
+    )
     assert real.run(*words, "--overwrite").returncode == 0
 
 
@@ -312,5 +424,7 @@ def test_a_store_that_the_launcher_starts_keeps_the_records_in_its_files(real: L
 @pytest.mark.parametrize("name", ["batchkv-resp", "redis", "memcached", "etcd"])
 def test_a_new_store_that_the_launcher_starts_is_not_read_first(real: Launcher, name: str) -> None:
     """No client could read so many keys."""
-    done = real.run("--local", "--no-plots", "--store", name, *SHORT, "--cache", "--records", str(10**12), "--warmup-secs", "0")
+    done = real.run(
+        "--local", "--no-plots", "--store", name, *SHORT, "--cache", "--records", str(10**12), "--warmup-secs", "0"
+    )
     assert done.returncode == 0, done.stdout + done.stderr

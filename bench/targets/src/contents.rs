@@ -12,13 +12,32 @@ pub struct Contents {
     pub cache: Option<CacheUsage>,
 }
 
-/// How full a store is that evicts records.
+/// The number of records and the free memory of a store that evicts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CacheUsage {
     /// Its records, in all databases.
     pub records: u64,
-    /// The memory that it can fill before it evicts.
+    /// Whether some of them are in another database than the run's.
+    pub has_other_databases: bool,
+    /// The memory that it can fill without the risk of an eviction.
     pub free_bytes: u64,
+    /// Whether the buffers of requests and replies take their memory from the same limit.
+    pub counts_buffers: bool,
+}
+
+impl CacheUsage {
+    /// A cache with one database, whose limit covers only its records.
+    #[must_use]
+    pub fn new(records: u64, used_bytes: u64, max_bytes: u64) -> Self {
+        // Caches evict before their own count reaches the limit, because of reserves, size classes and uneven shards.
+        let safe_bytes = max_bytes / 4 * 3;
+        Self {
+            records,
+            has_other_databases: false,
+            free_bytes: safe_bytes.saturating_sub(used_bytes),
+            counts_buffers: false,
+        }
+    }
 }
 
 impl Contents {
@@ -29,7 +48,9 @@ impl Contents {
         let free_bytes_min = caches.iter().map(|it| it.free_bytes).min();
         let cache = free_bytes_min.map(|free_bytes| CacheUsage {
             records: caches.iter().map(|it| it.records).sum(),
+            has_other_databases: caches.iter().any(|it| it.has_other_databases),
             free_bytes: free_bytes.saturating_mul(caches.len() as u64),
+            counts_buffers: caches.iter().any(|it| it.counts_buffers),
         });
         let keys: Option<Vec<_>> = servers.into_iter().map(|it| it.first_keys).collect();
         let first_keys = keys.map(|keys| keys.concat());

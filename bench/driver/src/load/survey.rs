@@ -22,6 +22,8 @@ pub(crate) struct UserRecords {
     pub(crate) read_failure: Option<String>,
     /// The records with a value of an earlier run.
     pub(crate) of_benchmark: u64,
+    /// Those of them that have the memory for this run's value already.
+    pub(crate) reusable: u64,
 }
 
 impl UserRecords {
@@ -33,6 +35,15 @@ impl UserRecords {
         });
     }
 
+    pub(super) fn add_of_benchmark(&mut self, spec: &Spec, value: &[u8]) {
+        // memcached cannot reuse the memory of a much longer value, because that belongs to another size class.
+        let sizes = spec.value_sizes();
+        let is_reusable =
+            value.len() as f64 >= sizes.bytes_mean() && value.len() <= sizes.bytes_max();
+        self.of_benchmark += 1;
+        self.reusable += u64::from(is_reusable);
+    }
+
     pub(super) fn add_unread(&mut self, record: u64, reason: impl FnOnce() -> String) {
         self.add(record);
         self.read_failure.get_or_insert_with(reason);
@@ -41,6 +52,7 @@ impl UserRecords {
     pub(crate) fn merge(&mut self, other: Self) {
         self.count += other.count;
         self.of_benchmark += other.of_benchmark;
+        self.reusable += other.reusable;
         self.read_failure = self.read_failure.take().or(other.read_failure);
         self.lowest = self.lowest.into_iter().chain(other.lowest).min();
     }

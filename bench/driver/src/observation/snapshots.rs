@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_client::Credentials;
+use batchkv_protocol::operator::MemberRole;
 use batchkv_protocol::{ClusterStatus, FullStatus};
 use batchkv_report::formats::busiest_threads::BusiestThread;
 use batchkv_report::formats::nodes::Role;
@@ -311,29 +312,32 @@ impl Snapshots {
         let Some(look) = self.looks.first() else {
             return Contents::default();
         };
-        let of_server = |said: &Option<ServerStatus>| {
-            let state = said.as_ref()?.store_state.as_ref()?;
+        let of_server = |status: &Option<ServerStatus>| {
+            let state = status.as_ref()?.store_state.as_ref()?;
+            let used_bytes = state.memory_bytes;
+            let usage =
+                |free_bytes| CacheUsage::new(state.records, used_bytes, used_bytes + free_bytes);
             Some(Contents {
                 first_keys: (state.records == 0).then(Vec::new),
-                cache: state.bytes_until_eviction.map(|free_bytes| CacheUsage {
-                    records: state.records,
-                    free_bytes,
-                }),
+                cache: state.bytes_until_eviction.map(usage),
             })
         };
         let servers = look
             .servers
             .iter()
-            .map(|said| of_server(said).unwrap_or_default());
+            .map(|status| of_server(status).unwrap_or_default());
         let mut contents = Contents::of_servers(servers.collect());
         // Each record of a cluster counts on several servers.
-        let mut said = look.servers.iter().flatten();
-        if let Some(cluster) = said.find_map(|status| status.told.cluster.as_ref())
+        let answered: Vec<_> = look.servers.iter().flatten().collect();
+        if let Some(cluster) = answered
+            .iter()
+            .find_map(|status| status.told.cluster.as_ref())
             && let Some(cache) = &mut contents.cache
         {
-            let copies = u64::from(cluster.replicas).clamp(1, look.servers.len() as u64);
-            cache.records /= copies;
-            cache.free_bytes /= copies;
+            cache.records = cache
+                .records
+                .div_ceil(counted_copies_min(cluster, answered.len()));
+            cache.free_bytes /= u64::from(cluster.replicas).clamp(1, answered.len() as u64);
         }
         contents
     }
@@ -345,6 +349,16 @@ impl Snapshots {
             .map(|said| Some(&said.as_ref()?.told.full))
             .collect()
     }
+}
+
+/// A lower bound on the copies of each record that the `answered` servers hold. The silent servers may hold the others.
+fn counted_copies_min(cluster: &ClusterStatus, answered: usize) -> u64 {
+    let voters = cluster.partitions.iter().map(|partition| {
+        let members = partition.group.members.iter();
+        members.filter(|it| it.role == MemberRole::Voter).count()
+    });
+    let silent = cluster.servers.len().saturating_sub(answered);
+    voters.min().unwrap_or(0).saturating_sub(silent).max(1) as u64
 }
 
 #[cfg(test)]

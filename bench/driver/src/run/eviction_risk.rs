@@ -1,4 +1,4 @@
-//! Finds that a run's records could make a cache evict the user's other records. No `--key-prefix` protects those.
+//! Finds that a run could make a cache evict the user's other records. No `--key-prefix` protects those.
 
 use batchkv_targets::CacheUsage;
 
@@ -6,21 +6,28 @@ use batchkv_targets::CacheUsage;
 const SIZE_FACTOR: f64 = 1.25;
 const OVERHEAD_BYTES: f64 = 100.0;
 
-/// The keys that a run may write, according to its survey.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct SurveyedKeys {
-    pub(super) count: u64,
-    /// Those that hold a value of an earlier run.
-    pub(super) of_benchmark: u64,
+/// The figures from which a run's need for memory follows. They cover all clients.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MemoryDemand {
+    /// How many keys the run may write.
+    pub(super) written_keys: u64,
+    /// How many of them hold an earlier run's value of the same size, and so have their memory already.
+    pub(super) reusable_keys: u64,
+    pub(super) operations_in_flight: u64,
+    /// The mean size of a key with its value.
+    pub(super) record_bytes: f64,
 }
 
-/// The number of records at other keys than the run's, if there are any and the run's records may not fit beside them.
-pub(super) fn endangered_records(
-    cache: CacheUsage,
-    keys: SurveyedKeys,
-    record_bytes: f64,
-) -> Option<u64> {
-    let needed_bytes = keys.count as f64 * (SIZE_FACTOR * record_bytes + OVERHEAD_BYTES);
-    let others = cache.records.saturating_sub(keys.of_benchmark);
-    (others > 0 && needed_bytes > cache.free_bytes as f64).then_some(others)
+impl MemoryDemand {
+    pub(super) fn may_overfill(self, cache: CacheUsage) -> bool {
+        // Even an overwrite allocates the new record before it frees the old one.
+        let overwrite = self.written_keys.min(1);
+        let records = self
+            .written_keys
+            .saturating_sub(self.reusable_keys)
+            .max(overwrite);
+        let buffered = u64::from(cache.counts_buffers) * self.operations_in_flight;
+        let bytes_each = SIZE_FACTOR * self.record_bytes + OVERHEAD_BYTES;
+        records.saturating_add(buffered) as f64 * bytes_each > cache.free_bytes as f64
+    }
 }

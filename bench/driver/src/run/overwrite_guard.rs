@@ -5,19 +5,20 @@ use std::io::{self, IsTerminal, Write};
 use std::thread;
 
 use anyhow::{Context, bail};
+use batchkv_targets::CacheUsage;
 use nix::unistd::{getpgrp, tcgetpgrp};
 use tokio::sync::oneshot;
 
 use super::Run;
-use super::eviction_risk::{SurveyedKeys, endangered_records};
+use super::eviction_risk::MemoryDemand;
+use super::survey_rounds::Survey;
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
 use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
 const OVERWRITE_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite replaces these values.";
-const EVICTION_CURE: &str =
-    "Use an empty store, or fewer --records. With --overwrite the store may evict its records.";
+const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records and --in-flight. --overwrite gives up its records.";
 
 /// The run has ended before its first write, because of this finding.
 #[derive(Debug, thiserror::Error)]
@@ -39,23 +40,23 @@ impl Run {
     /// When the run must not write.
     pub(super) async fn guard_user_records(&mut self) -> anyhow::Result<()> {
         let has_consent = self.config.overwrite == Overwrite::Always;
-        let keys = if has_consent {
+        let survey = if has_consent {
             None
         } else {
             self.survey().await
         };
-        let danger = self.danger(keys).await;
-        let Some(danger) = danger.filter(|_| !has_consent) else {
+        let refusal = self.refusal(survey).await;
+        let Some(refusal) = refusal.filter(|_| !has_consent) else {
             return Ok(());
         };
         let Some(mut terminal) = terminal().filter(|_| self.config.overwrite == Overwrite::Ask)
         else {
-            bail!(danger);
+            bail!(refusal);
         };
         write!(
             terminal,
-            "{}.\n{}\nOverwrite? [y/N] ",
-            danger.finding, danger.cure
+            "{}.\n{}\nGive up these records? [y/N] ",
+            refusal.finding, refusal.cure
         )?;
         let answer = self.read_answer().await?;
         if !answer.ends_with('\n') {
@@ -72,37 +73,64 @@ impl Run {
         Ok(())
     }
 
-    /// Finds the records that the run would overwrite or evict. `keys` is the survey's result. All clients get the same verdict.
-    async fn danger(&mut self, keys: Option<u64>) -> Option<OverwriteRefused> {
-        if let Some(record) = self.lowest_finding_of_clients().await {
-            return Some(OverwriteRefused {
-                finding: self.finding(record),
-                cure: OVERWRITE_CURE,
-            });
-        }
-        let own_share = self.user_records.of_benchmark;
-        let of_benchmark = self
-            .reduce_over_clients(own_share, u64::saturating_add)
-            .await?;
-        let own = if let Some(count) = keys
-            && let Some(cache) = self.contents().await.cache
-        {
-            let surveyed = SurveyedKeys {
-                count,
-                of_benchmark,
-            };
-            endangered_records(cache, surveyed, self.config.spec.record_bytes())
-        } else {
-            None
+    /// Names the records that the run may overwrite, and those that it may evict, because a yes gives up both.
+    /// All clients get the same verdict.
+    async fn refusal(&mut self, survey: Option<Survey>) -> Option<OverwriteRefused> {
+        let overwrite = self.lowest_finding_of_clients().await;
+        let overwrite = overwrite.map(|record| self.finding(record));
+        let eviction = self.records_at_risk_of_eviction(survey).await.map(|records| {
+            format!(
+                "the store evicts records when it is full, and this run may fill it, which puts up to {} of its records at risk",
+                grouped(records)
+            )
+        });
+        let (finding, cure) = match (overwrite, eviction) {
+            (None, None) => return None,
+            (Some(overwrite), None) => (overwrite, OVERWRITE_CURE),
+            (None, Some(eviction)) => (eviction, EVICTION_CURE),
+            (Some(overwrite), Some(eviction)) => {
+                (format!("{overwrite}. Also, {eviction}"), EVICTION_CURE)
+            }
         };
-        let others = self.reduce_over_clients(own.unwrap_or(0), u64::max).await?;
-        (others > 0).then(|| OverwriteRefused {
-            finding: format!(
-                "the store evicts records when it is full, and this run may fill it; its records at other keys than the run's are {}",
-                grouped(others)
-            ),
-            cure: EVICTION_CURE,
-        })
+        Some(OverwriteRefused { finding, cure })
+    }
+
+    /// Counts the records that no benchmark is known to have written, if there are any and the run may overfill their cache.
+    /// Each client passes the same barriers, also one without a `survey`.
+    async fn records_at_risk_of_eviction(&mut self, survey: Option<Survey>) -> Option<u64> {
+        let clients = u64::from(self.config.position.clients);
+        let demand = MemoryDemand {
+            written_keys: survey.map_or(0, |it| it.written_keys),
+            reusable_keys: self.sum_over_clients(self.user_records.reusable).await?,
+            operations_in_flight: self.config.in_flight_max().saturating_mul(clients),
+            record_bytes: self.config.spec.record_bytes(),
+        };
+        let cache = survey.and_then(|it| it.cache);
+        let cache = cache.filter(|it| it.records > 0 && demand.may_overfill(*it));
+        self.other_records(cache).await?;
+        if let Some(first) = survey.and_then(|it| it.first_unread) {
+            self.survey_further_records(first).await;
+        }
+        self.other_records(cache).await
+    }
+
+    /// The number of the cache's records that the clients have not recognised so far. `None` if there are none.
+    async fn other_records(&mut self, cache: Option<CacheUsage>) -> Option<u64> {
+        let of_benchmark = self
+            .sum_over_clients(self.user_records.of_benchmark)
+            .await?;
+        // The survey's reads remove expired records, and its buffers make a full Redis evict. So the store counts its records again.
+        let records = match cache {
+            Some(before) => self.contents().await.cache.unwrap_or(before).records,
+            None => 0,
+        };
+        let others = records.saturating_sub(of_benchmark);
+        let others = self.reduce_over_clients(others, u64::max).await?;
+        (others > 0).then_some(others)
+    }
+
+    async fn sum_over_clients(&mut self, own: u64) -> Option<u64> {
+        self.reduce_over_clients(own, u64::saturating_add).await
     }
 
     /// No client gets past this barrier, and so none writes, before all have surveyed their shares.

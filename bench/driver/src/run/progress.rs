@@ -150,7 +150,8 @@ impl Progress {
             "{label:<8} {secs:>4.0} s  {:>14} operations done",
             grouped(ended)
         );
-        if self.activity == Activity::Closing {
+        // The workers know only the current round of these steps.
+        if matches!(self.activity, Activity::Survey | Activity::Closing) {
             return Some(line);
         }
         Some(format!("{line}, about {} left", grouped(left)))
@@ -200,10 +201,7 @@ fn records_hint(config: &Config, activity: Activity, ops_per_sec: f64) -> Option
 
 /// An open loop gets no hint, because its queue follows from its rate.
 fn load_hint(config: &Config, ops_per_sec: f64) -> Option<String> {
-    let requests = config.tasks as usize * config.window * config.hosts.len();
-    let in_flight = requests.saturating_mul(config.batch_size);
-    let in_flight = in_flight.min(config.in_flight.unwrap_or(usize::MAX)) as u64;
-    let in_flight = in_flight.min(config.operations.unwrap_or(u64::MAX));
+    let in_flight = config.in_flight_max();
     let secs = in_flight as f64 / ops_per_sec;
     if config.offer.is_some() || secs <= DRAINING_SECS_MAX {
         return None;

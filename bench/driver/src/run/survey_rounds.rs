@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use batchkv_targets::Contents;
+use batchkv_targets::{CacheUsage, Contents};
 use batchkv_workload::Kind;
 use batchkv_workload::counters::FIRST_RECORD;
 
@@ -18,58 +18,98 @@ use crate::load::survey::overwrites_records;
 const ROUND_KEYS_MIN: u64 = 1 << 16;
 /// Each round doubles up to this size, since the workers hold a list of its keys.
 const ROUND_KEYS_MAX: u64 = 1 << 21;
+/// The least number of keys in which the survey looks for further records of earlier runs.
+const FURTHER_KEYS_MIN: u64 = 1 << 10;
 /// The read-ahead stops at this multiple of the expected inserts, or of their expected time, whichever comes first.
 const INSERT_MARGIN: f64 = 4.0;
-/// The keys of the client's own tests of a store have this text.
+/// Every key that the contract's cases write contains this text.
 const TEST_KEY_TEXT: &str = "batchkv-";
 
+/// The state of a store that may have records of its user.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Survey {
+    /// Present if the store evicts.
+    pub(super) cache: Option<CacheUsage>,
+    /// An upper bound on the number of keys that all clients write.
+    pub(super) written_keys: u64,
+    /// The first record that this client has not read. `None` if the run's database is empty.
+    pub(super) first_unread: Option<u64>,
+}
+
+/// The bounds of one client's read-ahead for a phase of the run. They include the margin.
+struct InsertPhase {
+    inserts_max: f64,
+    time_limit: Duration,
+}
+
 impl Run {
-    /// Leaves its findings in `user_records`. Returns an upper bound on the number of keys that the run may write.
-    /// `None` if the run writes nothing, or has a new store to itself.
-    pub(super) async fn survey(&mut self) -> Option<u64> {
+    /// Leaves its findings in `user_records`. `None` if the run has a new store to itself.
+    pub(super) async fn survey(&mut self) -> Option<Survey> {
+        let contents = self.contents_unless_new().await?;
         let spec = self.config.spec.clone();
-        let has_inserts = spec.mix().share(Kind::Insert) > 0.0;
         let records = if overwrites_records(&self.config) {
             spec.records()
         } else {
             0
         };
-        let mut keys = records + spec.counters();
-        if keys == 0 && !has_inserts {
-            return None;
-        }
-        if !self.may_have_records().await {
-            // Another database of a running store may have records, which a cache would evict.
-            let keys_max = if has_inserts { u64::MAX } else { keys };
-            return self.config.started_store.is_none().then_some(keys_max);
-        }
-        self.progress.begin(Activity::Survey, Instant::now());
-        self.read_in_rounds(0..records, None).await;
-        let counters = FIRST_RECORD..FIRST_RECORD + spec.counters();
-        self.read_in_rounds(counters, None).await;
-        if has_inserts {
-            let end = self.read_ahead_of_inserts().await;
-            keys += end - spec.records();
-            // A user who agrees to overwrite the finding has given up the other keys, too.
-            if self.user_records.count == 0 {
-                self.broadcast(Command::LimitInserts(end));
+        let clients = u64::from(self.config.position.clients);
+        let own_inserts: f64 = self.insert_phases().iter().map(|it| it.inserts_max).sum();
+        let mut inserts = (own_inserts as u64).saturating_mul(clients);
+        let mut first_unread = None;
+        let has_writes = records + spec.counters() > 0 || inserts > 0;
+        if contents.first_keys.is_none_or(|keys| !keys.is_empty()) {
+            if has_writes {
+                self.progress.begin(Activity::Survey, Instant::now());
+            }
+            first_unread = Some(self.read_in_rounds(0..records, None).await);
+            let counters = FIRST_RECORD..FIRST_RECORD + spec.counters();
+            self.read_in_rounds(counters, None).await;
+            if inserts > 0 {
+                let end = self.read_ahead_of_inserts().await;
+                first_unread = Some(end);
+                // A user who agrees to overwrite the finding has given up the other keys, too.
+                if self.user_records.count == 0 {
+                    self.broadcast(Command::LimitInserts(end));
+                    inserts = inserts.min(end - spec.records());
+                }
             }
         }
-        Some(keys)
+        Some(Survey {
+            cache: contents.cache,
+            written_keys: inserts.saturating_add(records + spec.counters()),
+            first_unread,
+        })
     }
 
-    /// A running store must prove that it is empty. One that the launcher has started must show a record, for example from its files.
-    async fn may_have_records(&self) -> bool {
+    /// Counts the records of earlier runs that had more keys than this one. It doubles the surveyed range until it finds no more.
+    pub(super) async fn survey_further_records(&mut self, mut first: u64) {
+        self.progress.begin(Activity::Survey, Instant::now());
+        let clients = u64::from(self.config.position.clients);
+        loop {
+            let found_before = self.user_records.of_benchmark;
+            let end =
+                FIRST_RECORD.min(first + first.max(FURTHER_KEYS_MIN).next_multiple_of(clients));
+            first = self.read_in_rounds(first..end, None).await;
+            if self.user_records.of_benchmark == found_before {
+                return;
+            }
+        }
+    }
+
+    /// A store that the launcher has started is new, unless it shows a record, for example from its files.
+    async fn contents_unless_new(&self) -> Option<Contents> {
         if self.config.started_store.is_none() {
-            let keys = self.contents().await.first_keys;
-            return keys.is_none_or(|keys| !keys.is_empty());
+            return Some(self.contents().await);
         }
         // A store that does not even tell its name may not survive further questions.
         if !self.outcome.snapshots.settings(0).contains_key("store") {
-            return false;
+            return None;
         }
-        let keys = self.contents().await.first_keys.unwrap_or_default();
-        keys.iter().any(|key| !key.contains(TEST_KEY_TEXT))
+        let contents = self.contents().await;
+        let mut keys = contents.first_keys.iter().flatten();
+        let has_records = keys.any(|key| !key.contains(TEST_KEY_TEXT))
+            || contents.cache.is_some_and(|it| it.has_other_databases);
+        has_records.then_some(contents)
     }
 
     pub(super) async fn contents(&self) -> Contents {
@@ -83,28 +123,39 @@ impl Run {
         Contents::of_servers(servers)
     }
 
+    /// The warm-up and the measured window.
+    fn insert_phases(&self) -> [InsertPhase; 2] {
+        let config = &self.config;
+        let factor = INSERT_MARGIN * config.spec.mix().share(Kind::Insert);
+        let ops_per_sec = config
+            .offer
+            .map_or(u64::MAX as f64, |offer| offer.ops_per_sec);
+        let own_share = |all| all as f64 / f64::from(config.position.clients);
+        let phase = |secs: u64, operations_max: f64| InsertPhase {
+            inserts_max: (factor * operations_max.min(ops_per_sec * secs as f64)).ceil(),
+            time_limit: Duration::from_secs_f64(factor * secs as f64),
+        };
+        [
+            phase(config.warmup_secs, f64::MAX),
+            phase(
+                config.measured_secs,
+                config.operations.map_or(f64::MAX, own_share),
+            ),
+        ]
+    }
+
     /// Returns the first record that was not read.
     async fn read_ahead_of_inserts(&mut self) -> u64 {
-        let config = &self.config;
-        let clients = u64::from(config.position.clients);
-        let factor = INSERT_MARGIN * config.spec.mix().share(Kind::Insert);
-        let ops_per_sec = config.offer.map_or(f64::MAX, |offer| offer.ops_per_sec);
-        let counted = config
-            .operations
-            .map_or(f64::MAX, |all| all as f64 / clients as f64);
-        let phases = [
-            (config.warmup_secs as f64, f64::MAX),
-            (config.measured_secs as f64, counted),
-        ];
-        let first = config.spec.records();
+        let clients = u64::from(self.config.position.clients);
+        let first = self.config.spec.records();
         let mut end = self
             .read_in_rounds(first..first + clients * ROUND_KEYS_MIN, None)
             .await;
-        for (secs, operations_max) in phases {
-            let inserts = factor * operations_max.min(ops_per_sec * secs);
-            let keys = (inserts as u64).min((FIRST_RECORD - end) / clients) * clients;
-            let time_limit = Duration::from_secs_f64(factor * secs);
-            end = self.read_in_rounds(end..end + keys, Some(time_limit)).await;
+        for phase in self.insert_phases() {
+            let keys = (phase.inserts_max as u64).min((FIRST_RECORD - end) / clients) * clients;
+            end = self
+                .read_in_rounds(end..end + keys, Some(phase.time_limit))
+                .await;
         }
         end
     }

@@ -56,7 +56,7 @@ def confirm_overwrite(finding: str, cure: str) -> None:
     if not _is_in_foreground():
         raise OverwriteRefused(f"{finding}. {cure}")
     with nullcontext(sys.stderr) if sys.stderr.isatty() else open("/dev/tty", "w", encoding="utf-8") as terminal:
-        print(f"{finding}.\n{cure}\nOverwrite? [y/N] ", end="", file=terminal, flush=True)
+        print(f"{finding}.\n{cure}\nGive up these records? [y/N] ", end="", file=terminal, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise KeyboardInterrupt
 

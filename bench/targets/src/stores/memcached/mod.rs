@@ -237,10 +237,11 @@ impl StoreProtocol for Memcached {
         let told = ask_statistics(store, STATS).await?;
         let number = |name: &str| told.get(name)?.parse::<u64>().ok();
         let usage = || {
-            Some(CacheUsage {
-                records: number("curr_items")?,
-                free_bytes: number("limit_maxbytes")?.saturating_sub(number("bytes")?),
-            })
+            Some(CacheUsage::new(
+                number("curr_items")?,
+                number("bytes")?,
+                number("limit_maxbytes")?,
+            ))
         };
         let settings = ask_statistics(store, STATS_SETTINGS).await?;
         let does_evict = settings.get("evictions").is_none_or(|it| it != "off");

@@ -59,6 +59,8 @@ pub(crate) struct Redis {
     /// The address of the primary, where sentinels have named it.
     primary: Option<String>,
     sentinel_epoch: Option<u64>,
+    /// The number of the selected database.
+    database: u32,
     /// The commands without a complete reply, in order.
     due: VecDeque<ExpectedReplies>,
     /// The `MGET` or `MSET` that is being built: its kind, its operations, and its words after the first.
@@ -240,6 +242,7 @@ impl StoreProtocol for Redis {
             if let Some(database) = database.filter(|it| *it != "0") {
                 let selected = ask(store, &["SELECT", database]).await?;
                 selected.accepted(&format!("database {database}"))?;
+                self.database = database.parse().unwrap_or_default();
             }
         } else {
             login.accepted("the login")?;
@@ -333,7 +336,7 @@ impl StoreProtocol for Redis {
     }
 
     async fn contents(&mut self, store: &mut StoreStream) -> Result<Contents, Fault> {
-        status::contents(store).await
+        status::contents(store, self.database).await
     }
 
     fn threads(&self) -> u32 {

@@ -47,19 +47,19 @@ pub(super) async fn replicas(store: &mut StoreStream) -> Result<Option<u64>, Fau
 }
 
 /// A store without `INFO` gets no `SCAN`: it is a proxy or unfinished, and may not survive the command.
-pub(super) async fn contents(store: &mut StoreStream) -> Result<Contents, Fault> {
+pub(super) async fn contents(store: &mut StoreStream, database: u32) -> Result<Contents, Fault> {
     let info = ask_optional(store, INFO_ALL, &[]).await?;
     let info = fields(&info);
     if product(&info).is_none() {
         return Ok(Contents::default());
     }
     Ok(Contents {
-        cache: cache_usage(&info),
+        cache: cache_usage(&info, database),
         first_keys: first_keys(store).await?,
     })
 }
 
-fn cache_usage(info: &BTreeMap<&str, &str>) -> Option<CacheUsage> {
+fn cache_usage(info: &BTreeMap<&str, &str>, database: u32) -> Option<CacheUsage> {
     let number = |name: &str| info.get(name)?.parse::<u64>().ok();
     let max_bytes = number("maxmemory").filter(|bytes| *bytes > 0)?;
     if *info.get("maxmemory_policy")? == "noeviction" {
@@ -73,9 +73,12 @@ fn cache_usage(info: &BTreeMap<&str, &str>) -> Option<CacheUsage> {
             .parse::<u64>()
             .ok()
     };
+    let records = info.values().filter_map(keys).sum();
+    let own_records = info.get(format!("db{database}").as_str()).and_then(keys);
     Some(CacheUsage {
-        records: info.values().filter_map(keys).sum(),
-        free_bytes: max_bytes.saturating_sub(number("used_memory")?),
+        has_other_databases: records > own_records.unwrap_or(0),
+        counts_buffers: !info.contains_key("batchkv_version"),
+        ..CacheUsage::new(records, number("used_memory")?, max_bytes)
     })
 }
 

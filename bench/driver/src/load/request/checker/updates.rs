@@ -109,7 +109,9 @@ impl Checker {
             if step.is(StepKind::LeftoverGet) {
                 stats.leftover.get_or_insert(step.record());
             } else if survey::is_of_benchmark(&self.worker.spec, step.record(), value) {
-                stats.user_records.of_benchmark += 1;
+                stats
+                    .user_records
+                    .add_of_benchmark(&self.worker.spec, value);
             } else {
                 stats.user_records.add(step.record());
             }
