@@ -275,7 +275,7 @@ pub struct PeerAccess {
     /// The rights before any login.
     first_rights: Rights,
     access: AccessControl,
-    /// The present login, for the future that [`revocation`](Self::revocation) has returned.
+    /// The current login, shared with the future of [`revocation`](Self::revocation).
     watched_login: Option<Arc<Mutex<Option<TokenGrant>>>>,
 }
 

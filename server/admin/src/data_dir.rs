@@ -5,8 +5,8 @@ use std::{fs, io, iter};
 
 use anyhow::{Context, anyhow, bail};
 use batchkv_journal::{
-    ASSIGNMENT_FILE, Disk, ENGINE_FILES, IN_FILES, LogRow, MEMBER, Replay, is_cluster_backup,
-    open_for_backup,
+    ASSIGNMENT_FILE, Disk, ENGINE_FILES, IN_FILES, LOGIN_MARKER, LogRow, MEMBER, Replay,
+    is_cluster_backup, open_for_backup,
 };
 use batchkv_store::{FilesReport, LsmFiles, check_lsm};
 use tempfile::TempDir;
@@ -119,7 +119,8 @@ pub(crate) fn backup(path: &Path, to: &Path) -> anyhow::Result<String> {
     let target = TargetDirectory::take(to)?;
     let copied = || -> anyhow::Result<String> {
         let beside = || {
-            copy_assignment(path, to)?;
+            copy_if_present(path, to, ASSIGNMENT_FILE)?;
+            copy_if_present(path, to, LOGIN_MARKER)?;
             engine.map_or(Ok(()), |engine| {
                 engine.copy(&to.join(ENGINE_FILES)).map(drop)
             })
@@ -131,10 +132,10 @@ pub(crate) fn backup(path: &Path, to: &Path) -> anyhow::Result<String> {
     copied().inspect_err(|_| target.clear())
 }
 
-/// Copies the file with the assignment of partitions durably, if the directory has one.
-fn copy_assignment(from: &Path, to: &Path) -> io::Result<()> {
-    let copy = to.join(ASSIGNMENT_FILE);
-    match fs::copy(from.join(ASSIGNMENT_FILE), &copy) {
+/// Copies the file `name` durably from one directory to another.
+fn copy_if_present(from: &Path, to: &Path, name: &str) -> io::Result<()> {
+    let copy = to.join(name);
+    match fs::copy(from.join(name), &copy) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         copied => copied.and_then(|_| fs::File::open(&copy)?.sync_all()),
     }

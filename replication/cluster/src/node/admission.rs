@@ -25,10 +25,6 @@ pub(super) async fn answer<E: Exportable, P: ProposalContext>(
             },
         };
     }
-    if request.lacks_users && shared.access.requires_login() {
-        let reason = "the cluster has users, and this server would give every client all rights: add --auth-file".to_owned();
-        return JoinAnswer::Refused { reason };
-    }
     if let Some(level) = request.durability
         && let Err(reason) = shared
             .durability

@@ -266,6 +266,10 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
 
     /// Adds a new server to the cluster, or tells it which server can.
     pub async fn join(&self, request: JoinRequest) -> JoinAnswer {
+        if request.lacks_users && self.shared.access.requires_login() {
+            let reason = "the cluster has users, and this server would give every client all rights: add --auth-file".to_owned();
+            return JoinAnswer::Refused { reason };
+        }
         match request.intent {
             Intent::Join | Intent::Found => admission::answer(&self.shared, request).await,
             Intent::Return { cluster, server } => {

@@ -132,6 +132,9 @@ impl Joiner {
         let (mut survey, until) = (Survey::new((cluster, server)), Survey::knows_membership);
         let asking = requests::survey(&names, &request, &self.access, &mut survey, until);
         let _some_are_silent = timeout(RETURN_TIMEOUT, asking).await;
+        if let Some((seed, reason)) = survey.refusal {
+            return Err(StartError::Refused { seed, reason });
+        }
         if survey.is_replaced {
             return Ok(false);
         }

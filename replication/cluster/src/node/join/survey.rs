@@ -15,6 +15,8 @@ pub(in crate::node) struct Survey {
     pub(in crate::node) other_clusters: BTreeMap<String, u128>,
     pub(in crate::node) has_reached_itself: bool,
     pub(in crate::node) is_replaced: bool,
+    /// The name of a member that refuses this server, and its reason.
+    pub(super) refusal: Option<(String, String)>,
     is_present: bool,
 }
 
@@ -28,6 +30,9 @@ impl Survey {
 
     /// Adds the answer of a server that `name` resolved to.
     pub(super) fn receive(&mut self, name: &str, answer: &JoinAnswer) {
+        if let JoinAnswer::Refused { reason } = answer {
+            self.refusal = Some((name.to_owned(), reason.clone()));
+        }
         let JoinAnswer::Member {
             cluster,
             server,
