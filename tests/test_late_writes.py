@@ -20,7 +20,9 @@ from test_redis_failover import CUT, Cluster
 pytestmark = [pytest.mark.full, pytest.mark.skipif(programs_absent(), reason=PROGRAMS_ABSENT)]
 # Clients give up after this time, which is also the least length of a fault.
 TIMEOUT_SECS = 1
-# According to the manual, a member notices a client's departure during a cut that hides the client for this long.
+# It ends before a member resends a write that a silent leader has not answered.
+SHORT_TIMEOUT_SECS = 0.5
+# The manual's minimum length of a cut that also separates the member from the client.
 HIDDEN_CUT_SECS = 3
 # The exit code of `timeout`.
 TIMED_OUT = 124
@@ -68,7 +70,9 @@ def is_answered_after_half_close(member: Server) -> bool:
 
 
 @pytest.mark.parametrize("connects_first", [True, False])
-def test_a_member_that_stood_still_drops_the_writes_of_closed_connections(servers: Servers, connects_first: bool) -> None:
+def test_a_member_that_stood_still_drops_the_writes_of_closed_connections(
+    servers: Servers, connects_first: bool
+) -> None:
     other, paused, _ = servers.three("--partitions", 2)
     keys = [*REDIS_WRITES, *HTTP_WRITES]
     assert paused.pipeline(f"SET {key} initial" for key in keys) == len(keys) * [b"+OK\r\n"]
@@ -122,6 +126,26 @@ def test_a_member_that_stood_still_finds_the_close_after_a_long_pipeline(servers
     assert paused.ask("GET", "key") == b"$6\r\nsecond\r\n"
 
 
+def test_a_member_drops_the_writes_of_closed_connections_that_wait_for_a_silent_leader(servers: Servers) -> None:
+    healthy, other, paused = servers.three("--partitions", 8)
+    keys = [f"k{number}" for number in range(24)]
+    assert healthy.pipeline(f"SET {key} initial" for key in keys) == len(keys) * [b"+OK\r\n"]
+    paused.process.send_signal(signal.SIGSTOP)
+    wait_until("the standstill", paused.is_stopped)
+    with closing(healthy.connect()) as patient:
+        with ExitStack() as impatient:
+            for key in keys:
+                impatient.enter_context(closing(healthy.connect())).send(f"SET {key} first\r\n".encode())
+            time.sleep(SHORT_TIMEOUT_SECS)
+        patient.send(b"".join(b"INCR patient%d\r\n" % number for number in range(12)))
+        assert other.pipeline(f"SET {key} second" for key in keys) == len(keys) * [b"+OK\r\n"]
+        assert [patient.reply() for _ in range(12)] == 12 * [b":1\r\n"]
+    paused.process.send_signal(signal.SIGCONT)
+    wait_until("the end of the closed connections", lambda: b"connected_clients:1\r" in healthy.ask("INFO", "clients"))
+    other.wait_for_whole_cluster()
+    assert {key: healthy.ask("GET", key) for key in keys} == dict.fromkeys(keys, b"$6\r\nsecond\r\n")
+
+
 def test_a_client_that_waited_during_an_isolation_may_read_slowly_afterwards(servers: Servers) -> None:
     member, *others = servers.three("--partitions", 2)
     value = 1_000_000 * b"v"
@@ -172,10 +196,14 @@ def test_a_member_that_was_cut_off_drops_the_writes_of_closed_connections(tmp_pa
 @pytest.mark.cgroup_v1
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")
 @pytest.mark.parametrize("have_writes_arrived", [False, True])
-def test_a_member_that_was_cut_off_from_its_client_too_drops_the_writes(tmp_path: Path, have_writes_arrived: bool) -> None:
+def test_a_member_that_was_cut_off_from_its_client_too_drops_the_writes(
+    tmp_path: Path, have_writes_arrived: bool
+) -> None:
     """The client's kernel retransmits the close, and any requests that have not arrived, long after the cut has healed."""
     with OwnMachine("unplugged") as machine:
-        cluster = Cluster(machine, tmp_path, "--http-listen=0.0.0.0:8088", "--grpc-listen=0.0.0.0:50051", "--dead-secs=600")
+        cluster = Cluster(
+            machine, tmp_path, "--http-listen=0.0.0.0:8088", "--grpc-listen=0.0.0.0:50051", "--dead-secs=600"
+        )
         # After a question to a sentinel, a member would close all Redis connections as soon as it is cut off.
         tls = (f"--tls-ca={tmp_path}/ca.pem", f"--tls-cert={tmp_path}/kv1.pem", f"--tls-key={tmp_path}/kv1.key")
         wait_for_whole_cluster = (PROGRAMS / "batchkv-admin", "--hosts=kv1:8080", *tls, "status", "--wait=60")

@@ -14,7 +14,7 @@ use crate::api::options::Options;
 use crate::error::ConnectionError;
 use crate::net::connection::FinalCounts;
 use crate::net::connection_pool::ConnectionPool;
-use batchkv_protocol::interruptions::{CallerState, NOTICE_TIME};
+use batchkv_protocol::interruptions::{CLOSE_ARRIVAL_TIME, CallerState};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -95,7 +95,7 @@ impl ExactlyOnce {
         let mut limit = now + patience;
         while now < limit {
             let next_look = if may_depart {
-                limit.min(now + NOTICE_TIME)
+                limit.min(now + CLOSE_ARRIVAL_TIME)
             } else {
                 limit
             };

@@ -25,7 +25,7 @@ use crate::error::{ConnectionError, Loss};
 use crate::net::connection::Connection;
 use crate::net::connection_pool::ConnectionPool;
 use crate::routing::routing_table::RoutingTable;
-use batchkv_protocol::interruptions::{CallerState, NOTICE_TIME};
+use batchkv_protocol::interruptions::{CLOSE_ARRIVAL_TIME, CallerState};
 use batchkv_protocol::partition_map::Ownership;
 use batchkv_protocol::{Ack, Answer, GroupOptions, Refusal, Sequence};
 use std::collections::{BTreeMap, BTreeSet};
@@ -413,7 +413,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         }
         loop {
             if group.group.caller_state() == CallerState::Uncertain {
-                sleep(NOTICE_TIME).await;
+                sleep(CLOSE_ARRIVAL_TIME).await;
             }
             let is_unwanted = !group.was_sent && !group.group.is_wanted();
             if is_unwanted || group.group.caller_state() == CallerState::Departed {

@@ -1,4 +1,4 @@
-//! When a member last stood still, or lacked the contact that writes need. This module reads no clock.
+//! When a member last stood still, was isolated, or missed a leader's heartbeats. This module reads no clock.
 //!
 //! During such an interruption a client may give up on a write, close its connection, and write the same key at another member.
 //! The first write must not take effect after the second, so the member executes nothing more for that connection.
@@ -9,14 +9,14 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::{Duration, Instant};
 
 /// The error for a client that has closed only its own side, and still reads.
-pub const DEPARTURE_TEXT: &str = "the client has closed its connection, and this member stood still or was cut off. \
+pub const DEPARTURE_TEXT: &str = "the client has closed its connection, and this member or a leader stood still or was cut off. \
                                   Unanswered requests are dropped, and their outcome is unknown";
 /// Time between two checks whether the client of a waiting request has departed.
 pub const DEPARTURE_CHECK_TIME: Duration = Duration::from_millis(20);
 /// After an interruption, the close of a departed client arrives and is noticed within this time.
-pub const NOTICE_TIME: Duration = Duration::from_millis(100);
+pub const CLOSE_ARRIVAL_TIME: Duration = Duration::from_millis(100);
 /// A longer gap between two heartbeats means that the process stood still. It lasts three heartbeats.
-const STANDSTILL_MIN: Duration = Duration::from_millis(300);
+pub const STANDSTILL_MIN: Duration = Duration::from_millis(300);
 /// The kernel queues connections and requests during a standstill. The server has read them within this time afterwards.
 const BACKLOG_TIME: Duration = Duration::from_secs(1);
 
@@ -25,7 +25,7 @@ const BACKLOG_TIME: Duration = Duration::from_secs(1);
 pub enum CallerState {
     /// They may be executed.
     Connected,
-    /// The member was just interrupted, and may not have noticed the client's close yet. Ask again after [`NOTICE_TIME`].
+    /// The member was just interrupted, and may not have noticed the client's close yet. Ask again after [`CLOSE_ARRIVAL_TIME`].
     Uncertain,
     /// The client has left, and may have written the same keys elsewhere since. Its requests must not be executed or resent.
     Departed,
@@ -39,6 +39,7 @@ pub struct Interruptions {
     heartbeat_micros: AtomicU64,
     resumed_micros: AtomicU64,
     isolated_micros: AtomicU64,
+    silent_leader_micros: AtomicU64,
 }
 
 impl Interruptions {
@@ -55,6 +56,24 @@ impl Interruptions {
         self.heartbeat_micros.store(micros, Release);
     }
 
+    /// Records that the leader of some partition was silent at the last heartbeat.
+    pub fn record_silent_leader(&self) {
+        self.silent_leader_micros
+            .store(self.heartbeat_micros.load(Acquire), Release);
+    }
+
+    /// Whether a leader was silent at any time since `since`. That delays only the writes that wait for it, and no input.
+    #[must_use]
+    pub fn had_silent_leader(&self, since: Instant) -> bool {
+        self.is_at_or_after(&self.silent_leader_micros, since)
+    }
+
+    /// Whether the caller of a write that began at `since` may have given up because of any interruption.
+    #[must_use]
+    pub fn may_have_delayed_write(&self, since: Instant, now: Instant) -> bool {
+        self.may_have_delayed(since, now) || self.had_silent_leader(since)
+    }
+
     /// Whether a standstill or an isolation may have delayed a request that the server has had from `since` until `now`.
     #[must_use]
     pub fn may_have_delayed(&self, since: Instant, now: Instant) -> bool {
@@ -69,7 +88,7 @@ impl Interruptions {
 
     /// Whether the member has stood still or was isolated between `since` and `now`.
     #[must_use]
-    pub fn has_happened(&self, since: Instant, now: Instant) -> bool {
+    pub fn was_interrupted(&self, since: Instant, now: Instant) -> bool {
         self.has_standstill(since, now) || self.is_at_or_after(&self.isolated_micros, since)
     }
 
@@ -82,7 +101,8 @@ impl Interruptions {
     /// Whether the member was isolated at its last heartbeat.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
-        self.isolated_micros.load(Acquire) == self.heartbeat_micros.load(Acquire)
+        let isolated_micros = self.isolated_micros.load(Acquire);
+        isolated_micros > 0 && isolated_micros == self.heartbeat_micros.load(Acquire)
     }
 
     fn has_missed_heartbeats(&self, now: Instant) -> bool {
@@ -130,6 +150,12 @@ mod tests {
         interruptions.record_heartbeat(at(2400), false);
         assert!(!interruptions.is_isolated());
         assert!(interruptions.may_have_delayed(at(2010), at(2450)));
+        assert!(!interruptions.may_have_delayed(at(2350), at(2450)));
+
+        assert!(!interruptions.may_have_delayed_write(at(2350), at(2450)));
+        interruptions.record_silent_leader();
+        assert!(interruptions.may_have_delayed_write(at(2350), at(2450)));
+        assert!(!interruptions.may_have_delayed_write(at(2410), at(2450)));
         assert!(!interruptions.may_have_delayed(at(2350), at(2450)));
     }
 }

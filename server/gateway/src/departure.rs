@@ -1,9 +1,9 @@
-//! Drops a write whose client has departed. hyper does not read while an HTTP request waits, and it hides the socket.
+//! Drops a write whose client has departed. hyper does not notice a close while a request waits, so this module polls the socket.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use batchkv_client::protocol::interruptions::{
-    CallerState, DEPARTURE_CHECK_TIME, DEPARTURE_TEXT, NOTICE_TIME,
+    CLOSE_ARRIVAL_TIME, CallerState, DEPARTURE_CHECK_TIME, DEPARTURE_TEXT,
 };
 use tokio::net::TcpStream;
 use tokio::time::sleep;
@@ -28,7 +28,7 @@ pub(crate) struct DepartureWatch {
 }
 
 /// The wait of one write. It ends on drop, because a gRPC client may cancel its call and keep the connection.
-struct Wait<'a> {
+struct WriteWait<'a> {
     detector: &'a Mutex<Box<dyn DepartureDetector>>,
     stream: &'a SharedStream,
 }
@@ -47,13 +47,13 @@ impl DepartureWatch {
         let Some(detector) = &self.detector else {
             return Ok(write.await);
         };
-        let wait = Wait {
+        let wait = WriteWait {
             detector,
             stream: &self.stream,
         };
         let mut state = wait.check();
         if state == CallerState::Uncertain {
-            sleep(NOTICE_TIME).await;
+            sleep(CLOSE_ARRIVAL_TIME).await;
             state = wait.check();
         }
         let departure = async {
@@ -70,7 +70,7 @@ impl DepartureWatch {
     }
 }
 
-impl Wait<'_> {
+impl WriteWait<'_> {
     fn check(&self) -> CallerState {
         self.detector().check_waiting(self.stream.lock().socket())
     }
@@ -80,7 +80,7 @@ impl Wait<'_> {
     }
 }
 
-impl Drop for Wait<'_> {
+impl Drop for WriteWait<'_> {
     fn drop(&mut self) {
         self.detector().end_wait(self.stream.lock().socket());
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use batchkv_client::internal::cluster::remote_caller::RemoteCaller;
-use batchkv_protocol::interruptions::{CallerState, Interruptions, NOTICE_TIME};
+use batchkv_protocol::interruptions::{CLOSE_ARRIVAL_TIME, CallerState, Interruptions};
 
 /// A caller withdraws its batch if it leaves, and the member was [interrupted](batchkv_protocol::interruptions) since the batch began.
 #[derive(Debug)]
@@ -36,13 +36,13 @@ impl ForwardedCaller {
 impl RemoteCaller for ForwardedCaller {
     fn caller_state(&self) -> CallerState {
         let now = now();
-        if !self.interruptions.may_have_delayed(self.began, now) {
+        if !self.interruptions.may_have_delayed_write(self.began, now) {
             return CallerState::Connected;
         }
         if !self.is_waiting() {
             return CallerState::Departed;
         }
-        let recently = now.checked_sub(NOTICE_TIME).unwrap_or(now);
+        let recently = now.checked_sub(CLOSE_ARRIVAL_TIME).unwrap_or(now);
         if self.interruptions.has_standstill(recently, now) {
             return CallerState::Uncertain;
         }

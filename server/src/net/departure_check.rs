@@ -4,7 +4,8 @@
 //!
 //! The close may be hidden in two ways:
 //!
-//! 1. It follows input that the peer's kernel could not deliver yet. So the first input after an interruption waits for it.
+//! 1. The peer's FIN is queued after input that its kernel could not deliver yet. So the server reads on for a moment before it executes
+//!    the first input after an interruption.
 //! 2. The cut also separates the member from the peer. So an isolated member probes the peers that wait for it.
 
 use std::mem::replace;
@@ -12,7 +13,7 @@ use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use batchkv_protocol::interruptions::{CallerState, Interruptions, NOTICE_TIME};
+use batchkv_protocol::interruptions::{CLOSE_ARRIVAL_TIME, CallerState, Interruptions};
 use nix::libc::POLLRDHUP;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tokio::net::TcpStream;
@@ -29,6 +30,8 @@ pub(crate) struct DepartureCheck {
     checked_at: Instant,
     /// Until this time the peer's close may still be under way.
     uncertain_until: Option<Instant>,
+    /// The time of the first check of the current wait.
+    waiting_since: Option<Instant>,
     fast_keepalive: Option<FastKeepalive>,
 }
 
@@ -40,7 +43,8 @@ impl DepartureCheck {
         Self {
             interruptions,
             checked_at: now,
-            uncertain_until: has_waited.then(|| now + NOTICE_TIME),
+            uncertain_until: has_waited.then(|| now + CLOSE_ARRIVAL_TIME),
+            waiting_since: None,
             fast_keepalive: None,
         }
     }
@@ -59,8 +63,8 @@ impl DepartureCheck {
         if is_input_closed(socket) {
             return CallerState::Departed;
         }
-        if self.interruptions.has_happened(since, now) {
-            self.uncertain_until = Some(now + NOTICE_TIME);
+        if self.interruptions.was_interrupted(since, now) {
+            self.uncertain_until = Some(now + CLOSE_ARRIVAL_TIME);
         }
         self.uncertain_until.take_if(|until| *until <= now);
         self.uncertain_until
@@ -70,8 +74,12 @@ impl DepartureCheck {
     /// As [`check`](Self::check), for a peer that waits for answers. If it is unreachable during an isolation, it soon counts as departed.
     /// Call [`end_wait`](Self::end_wait) when the answers are ready.
     pub(crate) fn check_waiting(&mut self, socket: &TcpStream) -> CallerState {
+        let since = *self.waiting_since.get_or_insert_with(Instant::now);
+        if self.interruptions.had_silent_leader(since) && is_input_closed(socket) {
+            return CallerState::Departed;
+        }
         if !self.interruptions.is_isolated() {
-            self.end_wait(socket);
+            self.stop_fast_keepalive(socket);
         } else if self.fast_keepalive.is_none() {
             self.fast_keepalive = Some(FastKeepalive::start(socket));
         }
@@ -81,6 +89,12 @@ impl DepartureCheck {
     /// Restores the usual timeouts, because the short ones would close the connection of a peer that reads slowly.
     #[inline]
     pub(crate) fn end_wait(&mut self, socket: &TcpStream) {
+        self.waiting_since = None;
+        self.stop_fast_keepalive(socket);
+    }
+
+    #[inline]
+    fn stop_fast_keepalive(&mut self, socket: &TcpStream) {
         if let Some(keepalive) = self.fast_keepalive.take() {
             keepalive.stop(socket);
         }

@@ -60,7 +60,7 @@ impl Drop for Withdrawal {
     fn drop(&mut self) {
         if self
             .interruptions
-            .may_have_delayed(self.began.into_std(), Instant::now().into_std())
+            .may_have_delayed_write(self.began.into_std(), Instant::now().into_std())
         {
             self.work.abort();
         }

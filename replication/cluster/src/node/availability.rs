@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use batchkv_protocol::availability::{Availability, AvailabilityView, RedisAddresses};
+use batchkv_protocol::interruptions::STANDSTILL_MIN;
 
 use crate::service_report::ServiceReport;
 
@@ -83,6 +84,14 @@ impl Contacts<'_> {
         };
         let mut reports = self.reached(SILENCE_MAX).filter_map(|peer| peer.report);
         !self.has_majority(SILENCE_MAX) || reports.any(is_better)
+    }
+
+    /// Whether the last known leader of some partition stands still or is unreachable.
+    pub(super) fn has_silent_leader(&self) -> bool {
+        self.peers.iter().any(|peer| {
+            peer.silence.is_some_and(|silence| silence > STANDSTILL_MIN)
+                && self.leaders.contains(&Some(peer.id))
+        })
     }
 
     fn serving_peers(&self) -> Vec<(u64, RedisAddresses)> {

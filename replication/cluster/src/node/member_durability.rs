@@ -1,8 +1,8 @@
 //! Keeps a cluster as durable as its founders chose. This module has no I/O.
 //!
-//! 1. The cluster has the level of its oldest member that has announced one. A member with a disk keeps its id across restarts, so
-//!    the oldest members are the founders, or servers that were admitted at their level. If most members are more durable, their
-//!    level counts, so that a slip in one command line does not lower the cluster's.
+//! 1. The cluster's level is the higher of its oldest member's level and the level of most members. A member with a disk keeps its id
+//!    across restarts, so the oldest one is a founder, or was admitted at the founders' level or above. The level can thus rise when
+//!    the founders leave. The majority keeps a slip in one command line from lowering it.
 //! 2. A new server must have at least that level. Otherwise partitions would move to servers that lose them in a crash.
 //! 3. A member without a disk is a new server after each restart. So a server may also join at the level that the last member at its
 //!    address had. That lets the operator restart a cluster that is mixed already, without making it any less durable.

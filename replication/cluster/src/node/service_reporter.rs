@@ -153,6 +153,9 @@ impl<E: Exportable, P: ProposalContext> ServiceReporter<E, P> {
         facts
             .interruptions
             .record_heartbeat(now, self.availability.is_isolated());
+        if contacts.has_silent_leader() {
+            facts.interruptions.record_silent_leader();
+        }
         let decided = &self.availability.view;
         let is_silent =
             |id: &u64| *id != view.me && peer(*id).silence.is_none_or(|it| it > SILENCE_MAX);

@@ -1,7 +1,7 @@
 //! Ends a connection whose peer has [departed](crate::net::departure_check), before any more of its requests are executed.
 
 use batchkv_protocol::interruptions::{
-    CallerState, DEPARTURE_CHECK_TIME, DEPARTURE_TEXT, NOTICE_TIME,
+    CLOSE_ARRIVAL_TIME, CallerState, DEPARTURE_CHECK_TIME, DEPARTURE_TEXT,
 };
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -25,11 +25,13 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     /// Reads on for a moment, because the peer's close may follow the input that has arrived.
     #[cold]
     pub(super) async fn has_departed_after_input(&mut self) -> bool {
-        // Our own library resets the connection, and a reset overtakes the input.
+        // Native clients close with a reset, which is not queued after the input. So only the pipelined Redis protocol waits.
         if !P::IS_PIPELINED {
             return false;
         }
-        let has_ended = timeout(NOTICE_TIME, self.read_ahead_to_end()).await.is_ok();
+        let has_ended = timeout(CLOSE_ARRIVAL_TIME, self.read_ahead_to_end())
+            .await
+            .is_ok();
         has_ended || self.ask(DepartureCheck::check) == CallerState::Departed
     }
 
