@@ -29,9 +29,7 @@ def open_to_others(directory: Path) -> list[Path]:
 
 @pytest.mark.parametrize("flags", [(), ("--engine", "lsm"), LONE_MEMBER], ids=["single", "lsm", "member"])
 def test_a_new_data_directory_is_private(servers: Servers, tmp_path: Path, flags: tuple) -> None:
-    server = servers.start(
-        "--data-dir", tmp_path / "data", "--stats-file", tmp_path / "stats.csv", *flags, wrapper=OPEN_UMASK
-    )
+    server = servers.start("--data-dir", tmp_path / "data", "--stats-file", tmp_path / "stats.csv", *flags, wrapper=OPEN_UMASK)
     assert server.ask("SET", "key", "secret") == b"+OK\r\n"
     server.kill()
     assert open_to_others(tmp_path / "data") == []
@@ -39,12 +37,9 @@ def test_a_new_data_directory_is_private(servers: Servers, tmp_path: Path, flags
 
 
 @pytest.mark.parametrize(
-    ("archive", "flags"),
-    [("static", ()), ("lsm", ("--engine", "lsm")), ("assigned", ("--servers", 2)), ("member", ("--cluster",))],
+    ("archive", "flags"), [("static", ()), ("lsm", ("--engine", "lsm")), ("assigned", ("--servers", 2)), ("member", ("--cluster",))]
 )
-def test_an_existing_data_directory_becomes_private(
-    servers: Servers, tmp_path: Path, archive: str, flags: tuple
-) -> None:
+def test_an_existing_data_directory_becomes_private(servers: Servers, tmp_path: Path, archive: str, flags: tuple) -> None:
     with tarfile.open(CHECKOUT / f"server/tests/data/ba81260d-{archive}-killed.tar.gz") as files:
         files.extractall(tmp_path / "data", filter="data")
     data = min(tmp_path.rglob("LOCK")).parent
@@ -102,12 +97,7 @@ def company(tmp_path: Path) -> Path:
 
 
 def server_flags(keys: Path) -> list[str]:
-    return [
-        f"--tls-cert={keys}/kv1.pem",
-        f"--tls-key={keys}/kv1.key",
-        f"--tls-ca={keys}/ca.pem",
-        f"--auth-file={keys}/users",
-    ]
+    return [f"--tls-cert={keys}/kv1.pem", f"--tls-key={keys}/kv1.key", f"--tls-ca={keys}/ca.pem", f"--auth-file={keys}/users"]
 
 
 def certificate_flags(keys: Path, name: str) -> list[str]:
@@ -169,17 +159,20 @@ def test_a_cluster_with_users_takes_no_member_back_without_them(servers: Servers
     servers.start(*joining, *keys.server)
 
 
+def test_a_member_without_users_learns_that_a_cluster_with_users_is_not_its_own(servers: Servers, tmp_path: Path) -> None:
+    keys = Keys(tmp_path / "keys")
+    peer = servers.start(*LONE_MEMBER, *keys.server[:-2])
+    joining = ("--cluster", "--data-dir", tmp_path / "data", *keys.server[:-2], "--join")
+    servers.start(*joining, peer.host).kill()
+    stranger = servers.start(*LONE_MEMBER, *keys.server)
+    peer.kill()
+    assert "belongs to cluster" in run("batchkv-server", "--listen=127.0.0.1:0", *joining, stranger.host, code=1)
+
+
 def test_an_error_does_not_repeat_a_token_in_the_place_of_its_file(tmp_path: Path) -> None:
     keys = Keys(tmp_path / "keys")
     for tls in (("--tls-ca", keys.path / "ca.pem"), ()):
-        command = [
-            PROGRAMS / "batchkv-admin",
-            "--hosts=127.0.0.1:1",
-            *tls,
-            "--token-file",
-            keys.token("root"),
-            "status",
-        ]
+        command = [PROGRAMS / "batchkv-admin", "--hosts=127.0.0.1:1", *tls, "--token-file", keys.token("root"), "status"]
         said = subprocess.run(command, capture_output=True, text=True, check=False).stderr
         assert "this is a token" in said and keys.token("root") not in said
 
@@ -206,18 +199,14 @@ def test_only_our_ca_grants_rights_in_a_file_with_several(servers: Servers, comp
 def logged_in(address: str, keys: Keys, user: str) -> Iterator[ssl.SSLSocket]:
     host, _, port = address.rpartition(":")
     plain = socket.create_connection((host, int(port)), timeout=RUN_SECS_MAX)
-    with ssl.create_default_context(cafile=keys.path / "ca.pem").wrap_socket(
-        plain, server_hostname="kv1"
-    ) as connection:
+    with ssl.create_default_context(cafile=keys.path / "ca.pem").wrap_socket(plain, server_hostname="kv1") as connection:
         connection.sendall(f"AUTH {keys.token(user)}\r\n".encode())
         assert connection.recv(100) == b"+OK\r\n"
         yield connection
 
 
 @pytest.mark.parametrize("flags", [(), LONE_MEMBER], ids=["single", "member"])
-def test_a_reload_closes_the_connections_of_users_who_have_lost_rights(
-    servers: Servers, tmp_path: Path, flags: tuple
-) -> None:
+def test_a_reload_closes_the_connections_of_users_who_have_lost_rights(servers: Servers, tmp_path: Path, flags: tuple) -> None:
     keys = Keys(tmp_path / "keys")
     users = keys.path / "users"
     names = ("removed", "lowered", "renewed", "raised", "native")
@@ -225,25 +214,9 @@ def test_a_reload_closes_the_connections_of_users_who_have_lost_rights(
         (keys.path / name).touch(mode=0o600)
         (keys.path / name).write_text(run("batchkv-admin", "user", "add", name, "read,write", "--file", users))
     server = servers.start(*keys.server, *flags)
-    connections = {
-        name: servers.enter_context(logged_in(server.addresses["redis"], keys, name)) for name in (*names[:-1], "root")
-    }
-    load = (
-        "--hosts",
-        server.host,
-        *keys.client("native"),
-        "--records",
-        "100",
-        "--rate",
-        "100",
-        "--warmup-secs",
-        "0",
-        "--secs",
-        "120",
-    )
-    client = servers.enter_context(
-        subprocess.Popen([PROGRAMS / "batchkv-client", *load], stdout=subprocess.PIPE, text=True)
-    )
+    connections = {name: servers.enter_context(logged_in(server.addresses["redis"], keys, name)) for name in (*names[:-1], "root")}
+    load = ("--hosts", server.host, *keys.client("native"), "--records", "100", "--rate", "100", "--warmup-secs", "0", "--secs", "120")
+    client = servers.enter_context(subprocess.Popen([PROGRAMS / "batchkv-client", *load], stdout=subprocess.PIPE, text=True))
     servers.callback(client.kill)
     assert any(line.startswith("measuring") for line in client.stdout)
 
@@ -271,27 +244,14 @@ def test_a_password_in_a_configuration_file_is_in_no_command_line(real: Launcher
     (tmp_path / "redis.conf").write_text(f"requirepass {password}\n")
     with store(REDIS.replace("redis-server", "redis-server redis.conf"), tmp_path) as address:
         (tmp_path / "run.toml").write_text(f'target = "redis://:{password}@{address}"\n')
-        words = (
-            "--config",
-            str(tmp_path / "run.toml"),
-            "--local",
-            "--no-plots",
-            "--records",
-            "100",
-            "--rate",
-            "100",
-            "--warmup-secs",
-            "0",
-        )
+        words = ("--config", str(tmp_path / "run.toml"), "--local", "--no-plots", "--records", "100", "--rate", "100", "--warmup-secs", "0")
         with real.running(*words, "--secs", "600", until="measuring"):
             wait_until("the client", real.processes)
             assert password.encode() not in command_lines()
     assert not [path for path in real.logs.rglob("*") if path.is_file() and password.encode() in path.read_bytes()]
 
 
-@pytest.mark.skipif(
-    os.geteuid() != 0, reason="a node with a public address needs a network namespace, and that needs root"
-)
+@pytest.mark.skipif(os.geteuid() != 0, reason="a node with a public address needs a network namespace, and that needs root")
 @pytest.mark.parametrize(
     ("bind", "flags", "address", "code"),
     [

@@ -70,9 +70,7 @@ def is_answered_after_half_close(member: Server) -> bool:
 
 
 @pytest.mark.parametrize("connects_first", [True, False])
-def test_a_member_that_stood_still_drops_the_writes_of_closed_connections(
-    servers: Servers, connects_first: bool
-) -> None:
+def test_a_member_that_stood_still_drops_the_writes_of_closed_connections(servers: Servers, connects_first: bool) -> None:
     other, paused, _ = servers.three("--partitions", 2)
     keys = [*REDIS_WRITES, *HTTP_WRITES]
     assert paused.pipeline(f"SET {key} initial" for key in keys) == len(keys) * [b"+OK\r\n"]
@@ -196,14 +194,10 @@ def test_a_member_that_was_cut_off_drops_the_writes_of_closed_connections(tmp_pa
 @pytest.mark.cgroup_v1
 @pytest.mark.skipif(not shutil.which("redis-cli"), reason="needs redis-cli")
 @pytest.mark.parametrize("have_writes_arrived", [False, True])
-def test_a_member_that_was_cut_off_from_its_client_too_drops_the_writes(
-    tmp_path: Path, have_writes_arrived: bool
-) -> None:
+def test_a_member_that_was_cut_off_from_its_client_too_drops_the_writes(tmp_path: Path, have_writes_arrived: bool) -> None:
     """The client's kernel retransmits the close, and any requests that have not arrived, long after the cut has healed."""
     with OwnMachine("unplugged") as machine:
-        cluster = Cluster(
-            machine, tmp_path, "--http-listen=0.0.0.0:8088", "--grpc-listen=0.0.0.0:50051", "--dead-secs=600"
-        )
+        cluster = Cluster(machine, tmp_path, "--http-listen=0.0.0.0:8088", "--grpc-listen=0.0.0.0:50051", "--dead-secs=600")
         # After a question to a sentinel, a member would close all Redis connections as soon as it is cut off.
         tls = (f"--tls-ca={tmp_path}/ca.pem", f"--tls-cert={tmp_path}/kv1.pem", f"--tls-key={tmp_path}/kv1.key")
         wait_for_whole_cluster = (PROGRAMS / "batchkv-admin", "--hosts=kv1:8080", *tls, "status", "--wait=60")

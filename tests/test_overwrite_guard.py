@@ -30,9 +30,7 @@ TINY = ("--key-prefix", "tiny:", "--value-bytes", "50000", "--records", "2")
 
 def refusal(*words: str) -> str:
     """The error output of a run without a terminal that refuses to start. It is empty if the run succeeds."""
-    done = subprocess.run(
-        [CLIENT, *SHORT, *words], input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False
-    )
+    done = subprocess.run([CLIENT, *SHORT, *words], input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
     assert done.returncode == (2 if FINDING in done.stderr or EVICTION in done.stderr else 0), done.stdout + done.stderr
     return done.stderr
 
@@ -86,9 +84,7 @@ def test_a_script_is_refused_but_not_for_the_values_of_earlier_runs(servers: Ser
         ("c70000", "42", "--mix incr=1 --records 70001", True),
     ],
 )
-def test_it_looks_at_the_keys_that_the_run_may_write(
-    servers: Servers, key: str, value: str, words: str, is_found: bool
-) -> None:
+def test_it_looks_at_the_keys_that_the_run_may_write(servers: Servers, key: str, value: str, words: str, is_found: bool) -> None:
     server = servers.start()
     server.ask("SET", key, value)
     assert (f"{FINDING} '{key}'" in refusal("--hosts", server.host, *words.split())) == is_found
@@ -177,9 +173,7 @@ def test_the_launcher_keeps_the_records_in_a_data_directory(real: Launcher, serv
     server.kill()
     words = ("--local", "--no-plots", "--data-dir", str(tmp_path / "data"), *SHORT)
     done = real.run(*words)
-    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, (
-        done.stdout + done.stderr
-    )
+    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, done.stdout + done.stderr
     assert real.run(*words, "--overwrite").returncode == 0
 
 
@@ -197,21 +191,9 @@ def test_a_study_in_a_script_is_refused(servers: Servers, tmp_path: Path, study:
     server = servers.start()
     server.ask("SET", "17", "seventeen")
     name, *words = study.format(resp=server.addresses["redis"], host=server.host).split()
-    command = [
-        CHECKOUT / "run-study.sh",
-        name,
-        "--bin-dir",
-        PROGRAMS,
-        "--studies",
-        tmp_path,
-        *words,
-        "--records",
-        "100",
-    ]
+    command = [CHECKOUT / "run-study.sh", name, "--bin-dir", PROGRAMS, "--studies", tmp_path, *words, "--records", "100"]
     done = subprocess.run(command, input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
-    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, (
-        done.stdout + done.stderr
-    )
+    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, done.stdout + done.stderr
     assert server.ask("DBSIZE") == b":1\r\n" and b"seventeen" in server.ask("GET", "17")
 
 
@@ -227,9 +209,7 @@ def test_records_of_redis_that_a_get_cannot_show_are_found() -> None:
         for options in (("--overwrite",), ("--target-options", "multi")):
             assert refusal(flag, url, *options) == ""
         # The keys below 100 can only be written.
-        subprocess.run(
-            ["redis-cli", "-u", url, "ACL", "SETUSER", "default", "resetkeys", "~???*", "(+set ~*)"], check=True
-        )
+        subprocess.run(["redis-cli", "-u", url, "ACL", "SETUSER", "default", "resetkeys", "~???*", "(+set ~*)"], check=True)
         assert "100 of the run's keys cannot be read" in refusal(flag, url, "--mix", "update=1", "--no-verify")
 
 
@@ -238,9 +218,7 @@ def test_records_of_redis_that_a_get_cannot_show_are_found() -> None:
 def test_a_no_ends_a_study_and_a_yes_outlasts_the_idle_connections(servers: Servers, tmp_path: Path) -> None:
     flag, url = servers.enter_context(stores.running("redis", PROGRAMS)).words[:2]
     subprocess.run(["redis-cli", "-u", url, "SET", "17", "mine"], check=True)
-    study, user = at_the_question(
-        servers, CHECKOUT / "run-study.sh", "stores", url, "--bin-dir", PROGRAMS, "--studies", tmp_path
-    )
+    study, user = at_the_question(servers, CHECKOUT / "run-study.sh", "stores", url, "--bin-dir", PROGRAMS, "--studies", tmp_path)
     os.write(user, b"n\n")
     assert study.wait(RUN_SECS_MAX) == 130
     assert subprocess.check_output(["redis-cli", "-u", url, "GET", "17"]) == b"mine\n"
@@ -278,17 +256,11 @@ def test_a_run_does_not_make_batchkv_evict_other_records(servers: Servers, is_cl
 @pytest.mark.parametrize(
     ("scheme", "command", "write"),
     [
-        (
-            "redis",
-            f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru",
-            b"SELECT 2\r\nSET session mine\r\nQUIT\r\n",
-        ),
+        ("redis", f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", b"SELECT 2\r\nSET session mine\r\nQUIT\r\n"),
         ("memcached", MEMCACHED, b"set session 0 0 4\r\nmine\r\nquit\r\n"),
     ],
 )
-def test_a_run_does_not_make_another_cache_evict_other_records(
-    tmp_path: Path, scheme: str, command: str, write: bytes
-) -> None:
+def test_a_run_does_not_make_another_cache_evict_other_records(tmp_path: Path, scheme: str, command: str, write: bytes) -> None:
     with store(command, tmp_path) as address:
 
         def store_a_record() -> None:
@@ -300,12 +272,7 @@ def test_a_run_does_not_make_another_cache_evict_other_records(
 
 
 @pytest.mark.parametrize(
-    "words",
-    [
-        "--records 600 --value-bytes 50000",
-        "--workload D --value-bytes 1000",
-        "--workload D --key-prefix d: --value-bytes 10000",
-    ],
+    "words", ["--records 600 --value-bytes 50000", "--workload D --value-bytes 1000", "--workload D --key-prefix d: --value-bytes 10000"]
 )
 def test_runs_that_fit_beside_the_records_of_a_cache_need_no_consent(servers: Servers, words: str) -> None:
     server = servers.start(*CACHE)
@@ -325,12 +292,9 @@ def test_the_question_names_both_an_overwrite_and_an_eviction(servers: Servers) 
 
 @pytest.mark.full
 @pytest.mark.parametrize(
-    ("scheme", "command"),
-    [("redis", f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru"), ("memcached", MEMCACHED)],
+    ("scheme", "command"), [("redis", f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru"), ("memcached", MEMCACHED)]
 )
-def test_a_cache_that_is_full_of_earlier_runs_admits_only_runs_with_their_keys(
-    tmp_path: Path, scheme: str, command: str
-) -> None:
+def test_a_cache_that_is_full_of_earlier_runs_admits_only_runs_with_their_keys(tmp_path: Path, scheme: str, command: str) -> None:
     with store(command, tmp_path) as address:
         for records in ("2000", "4000", "2000", "2000"):
             assert refusal("--target", f"{scheme}://{address}", *OVERFILLING, *FILLING, "--records", records) == ""
@@ -359,10 +323,14 @@ def test_a_cluster_without_one_member_counts_all_its_records(servers: Servers) -
 def test_the_replies_in_flight_count_against_the_memory_of_redis(tmp_path: Path) -> None:
     with store(f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", tmp_path) as address:
         subprocess.run(["redis-cli", "-u", f"redis://{address}", "SET", "session", "mine"], check=True)
-        words = ("--target", f"redis://{address}", "--value-bytes", "100000", "--operations", "2000")
+        words = ("--target", f"redis://{address}", "--records", "50", "--value-bytes", "100000", "--operations", "2000")
         assert refusal(*words, "--in-flight", "16") == ""
         for only_reads in ((), ("--no-load", "--workload", "C")):
             assert ONE_AT_RISK in refusal(*words, "--tasks", "8", *only_reads)
+        assert ONE_AT_RISK in refusal(*words, "--tasks", "8", "--operations", "10", "--warmup-secs", "1")
+        assert ONE_AT_RISK in refusal(*words, "--tasks", "8", "--in-flight", "16", "--records", "150")
+        paced = ("--rate", "500", "--secs", "1", "--warmup-secs", "0", "--records", "100", "--key-prefix", "paced:")
+        run("batchkv-client", "--target", f"redis://{address}", *paced)
 
 
 @pytest.mark.full
@@ -406,17 +374,13 @@ def test_an_empty_database_does_not_hide_the_records_of_another_one(tmp_path: Pa
 
 
 @pytest.mark.full
-def test_a_store_that_the_launcher_starts_keeps_the_records_in_its_files(
-    real: Launcher, servers: Servers, tmp_path: Path
-) -> None:
+def test_a_store_that_the_launcher_starts_keeps_the_records_in_its_files(real: Launcher, servers: Servers, tmp_path: Path) -> None:
     server = servers.start("--data-dir", tmp_path / "data")
     server.ask("SET", "17", "seventeen")
     server.kill()
     words = ("--local", "--no-plots", "--store", "batchkv-resp", "--server-args", f"--data-dir {tmp_path}/data", *SHORT)
     done = real.run(*words)
-    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, (
-        done.stdout + done.stderr
-    )
+    assert done.returncode == 2 and f"{FINDING} '17'" in done.stderr and "--overwrite" in done.stderr, done.stdout + done.stderr
     assert real.run(*words, "--overwrite").returncode == 0
 
 
@@ -424,7 +388,5 @@ def test_a_store_that_the_launcher_starts_keeps_the_records_in_its_files(
 @pytest.mark.parametrize("name", ["batchkv-resp", "redis", "memcached", "etcd"])
 def test_a_new_store_that_the_launcher_starts_is_not_read_first(real: Launcher, name: str) -> None:
     """No client could read so many keys."""
-    done = real.run(
-        "--local", "--no-plots", "--store", name, *SHORT, "--cache", "--records", str(10**12), "--warmup-secs", "0"
-    )
+    done = real.run("--local", "--no-plots", "--store", name, *SHORT, "--cache", "--records", str(10**12), "--warmup-secs", "0")
     assert done.returncode == 0, done.stdout + done.stderr

@@ -350,12 +350,11 @@ impl Config {
         format!("{text}, at most {bound} in flight for each client{waves}")
     }
 
-    /// The most operations of the workload that this client has in flight.
+    /// The most operations of the workload that this client's tasks can have in flight.
     pub(crate) fn in_flight_max(&self) -> u64 {
         let requests = self.tasks as usize * self.window * self.hosts.len();
         let in_flight = requests.saturating_mul(self.batch_size);
-        let in_flight = in_flight.min(self.in_flight.unwrap_or(usize::MAX)) as u64;
-        in_flight.min(self.operations.unwrap_or(u64::MAX))
+        in_flight.min(self.in_flight.unwrap_or(usize::MAX)) as u64
     }
 
     /// The pacing of operations, as text.

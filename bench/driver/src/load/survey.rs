@@ -22,7 +22,7 @@ pub(crate) struct UserRecords {
     pub(crate) read_failure: Option<String>,
     /// The records with a value of an earlier run.
     pub(crate) of_benchmark: u64,
-    /// Those of them that have the memory for this run's value already.
+    /// The earlier records whose allocation fits this run's values.
     pub(crate) reusable: u64,
 }
 

@@ -336,7 +336,7 @@ impl Snapshots {
         {
             cache.records = cache
                 .records
-                .div_ceil(counted_copies_min(cluster, answered.len()));
+                .div_ceil(reported_replicas_min(cluster, answered.len()));
             cache.free_bytes /= u64::from(cluster.replicas).clamp(1, answered.len() as u64);
         }
         contents
@@ -352,7 +352,7 @@ impl Snapshots {
 }
 
 /// A lower bound on the copies of each record that the `answered` servers hold. The silent servers may hold the others.
-fn counted_copies_min(cluster: &ClusterStatus, answered: usize) -> u64 {
+fn reported_replicas_min(cluster: &ClusterStatus, answered: usize) -> u64 {
     let voters = cluster.partitions.iter().map(|partition| {
         let members = partition.group.members.iter();
         members.filter(|it| it.role == MemberRole::Voter).count()

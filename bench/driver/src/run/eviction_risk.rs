@@ -2,11 +2,13 @@
 
 use batchkv_targets::CacheUsage;
 
+use crate::command::config::Config;
+
 /// A store needs more memory than the keys and values have. memcached rounds up by a quarter, and Redis adds up to 100 bytes.
 const SIZE_FACTOR: f64 = 1.25;
 const OVERHEAD_BYTES: f64 = 100.0;
 
-/// The figures from which a run's need for memory follows. They cover all clients.
+/// The inputs for estimating a run's memory, summed over all clients.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct MemoryDemand {
     /// How many keys the run may write.
@@ -30,4 +32,18 @@ impl MemoryDemand {
         let bytes_each = SIZE_FACTOR * self.record_bytes + OVERHEAD_BYTES;
         records.saturating_add(buffered) as f64 * bytes_each > cache.free_bytes as f64
     }
+}
+
+/// An upper bound on the operations that all clients have in flight, in the workload or when they read their records back.
+pub(super) fn operations_in_flight(config: &Config) -> u64 {
+    let clients = u64::from(config.position.clients);
+    let secs = (config.warmup_secs + config.measured_secs) as f64;
+    let offered = config.offer.map(|offer| (offer.ops_per_sec * secs) as u64);
+    // `--operations` does not limit a warm-up.
+    let counted = config.operations.filter(|_| config.warmup_secs == 0);
+    let own = config.in_flight_max().min(offered.unwrap_or(u64::MAX));
+    let workload = own.saturating_mul(clients).min(counted.unwrap_or(u64::MAX));
+    let requests = config.loading_tasks as usize * config.loading_window * config.hosts.len();
+    let reading_back = (requests.saturating_mul(config.batch_size) as u64).saturating_mul(clients);
+    workload.max(reading_back.min(config.spec.records()))
 }

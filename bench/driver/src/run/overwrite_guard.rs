@@ -10,15 +10,16 @@ use nix::unistd::{getpgrp, tcgetpgrp};
 use tokio::sync::oneshot;
 
 use super::Run;
-use super::eviction_risk::MemoryDemand;
-use super::survey_rounds::Survey;
+use super::eviction_risk::{MemoryDemand, operations_in_flight};
+use super::survey_rounds::SurveyResult;
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
 use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
 const OVERWRITE_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite replaces these values.";
-const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records and --in-flight. --overwrite gives up its records.";
+const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records and --in-flight. \
+                             With --overwrite, the run may destroy these records.";
 
 /// The run has ended before its first write, because of this finding.
 #[derive(Debug, thiserror::Error)]
@@ -73,9 +74,9 @@ impl Run {
         Ok(())
     }
 
-    /// Names the records that the run may overwrite, and those that it may evict, because a yes gives up both.
+    /// Reports both dangers, overwriting and eviction, because one consent covers both.
     /// All clients get the same verdict.
-    async fn refusal(&mut self, survey: Option<Survey>) -> Option<OverwriteRefused> {
+    async fn refusal(&mut self, survey: Option<SurveyResult>) -> Option<OverwriteRefused> {
         let overwrite = self.lowest_finding_of_clients().await;
         let overwrite = overwrite.map(|record| self.finding(record));
         let eviction = self.records_at_risk_of_eviction(survey).await.map(|records| {
@@ -97,16 +98,16 @@ impl Run {
 
     /// Counts the records that no benchmark is known to have written, if there are any and the run may overfill their cache.
     /// Each client passes the same barriers, also one without a `survey`.
-    async fn records_at_risk_of_eviction(&mut self, survey: Option<Survey>) -> Option<u64> {
-        let clients = u64::from(self.config.position.clients);
+    async fn records_at_risk_of_eviction(&mut self, survey: Option<SurveyResult>) -> Option<u64> {
         let demand = MemoryDemand {
             written_keys: survey.map_or(0, |it| it.written_keys),
             reusable_keys: self.sum_over_clients(self.user_records.reusable).await?,
-            operations_in_flight: self.config.in_flight_max().saturating_mul(clients),
+            operations_in_flight: operations_in_flight(&self.config),
             record_bytes: self.config.spec.record_bytes(),
         };
         let cache = survey.and_then(|it| it.cache);
         let cache = cache.filter(|it| it.records > 0 && demand.may_overfill(*it));
+        // The further survey is needless if all records are recognised already.
         self.other_records(cache).await?;
         if let Some(first) = survey.and_then(|it| it.first_unread) {
             self.survey_further_records(first).await;

@@ -150,7 +150,7 @@ impl Progress {
             "{label:<8} {secs:>4.0} s  {:>14} operations done",
             grouped(ended)
         );
-        // The workers know only the current round of these steps.
+        // These steps run in rounds, so the number of remaining operations is unknown.
         if matches!(self.activity, Activity::Survey | Activity::Closing) {
             return Some(line);
         }
@@ -201,7 +201,9 @@ fn records_hint(config: &Config, activity: Activity, ops_per_sec: f64) -> Option
 
 /// An open loop gets no hint, because its queue follows from its rate.
 fn load_hint(config: &Config, ops_per_sec: f64) -> Option<String> {
-    let in_flight = config.in_flight_max();
+    let in_flight = config
+        .in_flight_max()
+        .min(config.operations.unwrap_or(u64::MAX));
     let secs = in_flight as f64 / ops_per_sec;
     if config.offer.is_some() || secs <= DRAINING_SECS_MAX {
         return None;

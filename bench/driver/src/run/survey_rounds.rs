@@ -25,9 +25,9 @@ const INSERT_MARGIN: f64 = 4.0;
 /// Every key that the contract's cases write contains this text.
 const TEST_KEY_TEXT: &str = "batchkv-";
 
-/// The state of a store that may have records of its user.
+/// The facts about the store and the run from which the risk of evictions follows.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Survey {
+pub(super) struct SurveyResult {
     /// Present if the store evicts.
     pub(super) cache: Option<CacheUsage>,
     /// An upper bound on the number of keys that all clients write.
@@ -44,7 +44,7 @@ struct InsertPhase {
 
 impl Run {
     /// Leaves its findings in `user_records`. `None` if the run has a new store to itself.
-    pub(super) async fn survey(&mut self) -> Option<Survey> {
+    pub(super) async fn survey(&mut self) -> Option<SurveyResult> {
         let contents = self.contents_unless_new().await?;
         let spec = self.config.spec.clone();
         let records = if overwrites_records(&self.config) {
@@ -74,7 +74,7 @@ impl Run {
                 }
             }
         }
-        Some(Survey {
+        Some(SurveyResult {
             cache: contents.cache,
             written_keys: inserts.saturating_add(records + spec.counters()),
             first_unread,

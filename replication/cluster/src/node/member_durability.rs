@@ -2,7 +2,7 @@
 //!
 //! 1. The cluster's level is the higher of its oldest member's level and the level of most members. A member with a disk keeps its id
 //!    across restarts, so the oldest one is a founder, or was admitted at the founders' level or above. The level can thus rise when
-//!    the founders leave. The majority keeps a slip in one command line from lowering it.
+//!    the founders leave. Because the majority counts, one wrong `--sync` cannot lower the level.
 //! 2. A new server must have at least that level. Otherwise partitions would move to servers that lose them in a crash.
 //! 3. A member without a disk is a new server after each restart. So a server may also join at the level that the last member at its
 //!    address had. That lets the operator restart a cluster that is mixed already, without making it any less durable.

@@ -266,7 +266,10 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
 
     /// Adds a new server to the cluster, or tells it which server can.
     pub async fn join(&self, request: JoinRequest) -> JoinAnswer {
-        if request.lacks_users && self.shared.access.requires_login() {
+        // A member of another cluster may ask here because this server has taken over a former peer's address.
+        let own_cluster = self.shared.directory().cluster();
+        let is_foreign = matches!(request.intent, Intent::Return { cluster, .. } if Some(cluster) != own_cluster);
+        if request.lacks_users && !is_foreign && self.shared.access.requires_login() {
             let reason = "the cluster has users, and this server would give every client all rights: add --auth-file".to_owned();
             return JoinAnswer::Refused { reason };
         }
