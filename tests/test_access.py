@@ -88,10 +88,7 @@ def company(tmp_path: Path) -> Path:
     new = "openssl req -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -x509"
     leaf = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1"
     (keys / "ca.pem").rename(keys / "ours.pem")
-    for line in (
-        "-subj /CN=company -keyout ca.key -out ca.pem",
-        *(f"{leaf} -subj /CN={it} -keyout {it}.key -out {it}.pem" for it in ("kv1", "stranger")),
-    ):
+    for line in ("-subj /CN=company -keyout ca.key -out ca.pem", *(f"{leaf} -subj /CN={it} -keyout {it}.key -out {it}.pem" for it in ("kv1", "stranger"))):
         subprocess.run(f"{new} {line}".split(), cwd=keys, check=True, capture_output=True)
     return keys
 
@@ -262,27 +259,14 @@ def test_a_password_in_a_configuration_file_is_in_no_command_line(real: Launcher
         ("late", "", "11.0.0.1", 1),
     ],
 )
-def test_a_store_that_strangers_could_reach_gets_no_load(
-    real: Launcher, tmp_path: Path, bind: str, flags: str, address: str, code: int
-) -> None:
+def test_a_store_that_strangers_could_reach_gets_no_load(real: Launcher, tmp_path: Path, bind: str, flags: str, address: str, code: int) -> None:
     """The address only exists in the test's own namespace, and nothing connects to it."""
     start = f"redis-server --bind {bind} --port {{port}} --dir {{dir}}"
     if bind == "late":
         second = "until redis-cli -p {port} PING; do :; done; sleep 0.1; redis-server --bind 0.0.0.0 --port {peer} --dir {dir}"
         start = f"sh -c '({second}) & {start.replace(bind, '{address}')}'"
     (tmp_path / "store.toml").write_text(f'protocol = "redis"\ncommand = "{start}"\n')
-    words = (
-        "--store",
-        str(tmp_path / "store.toml"),
-        "--local",
-        "--no-plots",
-        "--records",
-        "100",
-        "--operations",
-        "100",
-        "--warmup-secs",
-        "0",
-    )
+    words = ("--store", str(tmp_path / "store.toml"), "--local", "--no-plots", "--records", "100", "--operations", "100", "--warmup-secs", "0")
     script = f'ip link set lo up && ip address add {address}/32 dev lo && exec "$@"'
     command = ["unshare", "--net", "sh", "-c", script, "sh", *real.command(*words, *flags.split())]
     done = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)

@@ -301,6 +301,23 @@ def test_a_cache_that_is_full_of_earlier_runs_admits_only_runs_with_their_keys(t
         assert EVICTION in refusal("--target", f"{scheme}://{address}", *TINY)
 
 
+@pytest.mark.full
+@pytest.mark.parametrize(("key", "database"), [("session:%d", 0), ("%d", 3)])
+def test_a_full_redis_loses_next_to_nothing_before_the_refusal(servers: Servers, tmp_path: Path, key: str, database: int) -> None:
+    with store(f"{REDIS} --maxmemory 16mb --maxmemory-policy allkeys-lru", tmp_path) as address:
+        redis = ("redis-cli", "-u", f"redis://{address}/{database}")
+        filling = "".join(f"SET {key % number} {1000 * 'v'}\r\n" for number in range(20000))
+        subprocess.run([*redis, "--pipe"], input=filling, text=True, check=True)
+        before = int(subprocess.check_output([*redis, "DBSIZE"]))
+        words = ("--target", f"redis://{address}", "--key-prefix", "b:", "--records", "20000", "--tasks", "128", "--batch-size", "1024")
+        assert EVICTION in refusal(*words)
+        # A few connections are needed to ask at all, and each takes the memory of some dozens of records.
+        assert before - int(subprocess.check_output([*redis, "DBSIZE"])) < 200
+        program, user = at_the_question(servers, CLIENT, *SHORT, "--target", f"redis://{address}", "--cache")
+        os.write(user, b"y\n")
+        assert program.wait(RUN_SECS_MAX) == 0
+
+
 def test_a_tiny_run_does_not_make_a_full_batchkv_evict(servers: Servers) -> None:
     server = servers.start(*CACHE)
     assert refusal("--hosts", server.host, *OVERFILLING, *FILLING) == ""

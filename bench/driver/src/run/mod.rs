@@ -116,6 +116,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
         let served = metrics::serve(listener, Arc::new(figures), None, access, VERSION, COMMIT);
         tokio::spawn(served);
     }
+    run.guard_full_redis().await?;
     if let Err(error) = run.connect().await {
         run.explain_trouble().await;
         return Err(error);

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
 use std::thread;
 
 use anyhow::{Context, bail};
@@ -37,6 +38,38 @@ impl OverwriteRefused {
 }
 
 impl Run {
+    /// A full Redis evicts records to make space for the workers' connections and the survey's replies.
+    /// So this check precedes both, and goes by the keys that the store lists.
+    ///
+    /// # Errors
+    /// When the run must not connect its workers.
+    pub(super) async fn guard_full_redis(&mut self) -> anyhow::Result<()> {
+        let is_running_store = self.config.has_targets() && self.config.started_store.is_none();
+        if !is_running_store || self.config.overwrite == Overwrite::Always {
+            return Ok(());
+        }
+        let contents = self.contents().await;
+        let full_cache = contents
+            .cache
+            .filter(|it| it.counts_buffers && it.free_bytes == 0);
+        let Some(cache) = full_cache else {
+            return Ok(());
+        };
+        let format = self.config.spec.keys();
+        let mut keys = contents.first_keys.iter().flatten();
+        if !cache.has_other_databases && keys.all(|key| format.matches(key.as_bytes())) {
+            return Ok(());
+        }
+        self.ask_for_consent(OverwriteRefused {
+            finding: eviction_finding(cache.records),
+            cure: EVICTION_CURE,
+        })
+        .await?;
+        // The question has named all records of the store, so the survey could find no further ones.
+        Arc::make_mut(&mut self.config).overwrite = Overwrite::Always;
+        Ok(())
+    }
+
     /// # Errors
     /// When the run must not write.
     pub(super) async fn guard_user_records(&mut self) -> anyhow::Result<()> {
@@ -50,6 +83,18 @@ impl Run {
         let Some(refusal) = refusal.filter(|_| !has_consent) else {
             return Ok(());
         };
+        self.ask_for_consent(refusal).await?;
+        if self.config.has_targets() {
+            // Another store may have closed the idle connections meanwhile.
+            self.outcome.snapshots = Snapshots::default();
+            self.connect().await?;
+        }
+        Ok(())
+    }
+
+    /// # Errors
+    /// Unless a user at a terminal gives up the records.
+    async fn ask_for_consent(&mut self, refusal: OverwriteRefused) -> anyhow::Result<()> {
         let Some(mut terminal) = terminal().filter(|_| self.config.overwrite == Overwrite::Ask)
         else {
             bail!(refusal);
@@ -66,11 +111,6 @@ impl Run {
         if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             bail!("the benchmark did not start, and wrote no record");
         }
-        if self.config.has_targets() {
-            // Another store may have closed the idle connections meanwhile.
-            self.outcome.snapshots = Snapshots::default();
-            self.connect().await?;
-        }
         Ok(())
     }
 
@@ -79,12 +119,10 @@ impl Run {
     async fn refusal(&mut self, survey: Option<SurveyResult>) -> Option<OverwriteRefused> {
         let overwrite = self.lowest_finding_of_clients().await;
         let overwrite = overwrite.map(|record| self.finding(record));
-        let eviction = self.records_at_risk_of_eviction(survey).await.map(|records| {
-            format!(
-                "the store evicts records when it is full, and this run may fill it, which puts up to {} of its records at risk",
-                grouped(records)
-            )
-        });
+        let eviction = self
+            .records_at_risk_of_eviction(survey)
+            .await
+            .map(eviction_finding);
         let (finding, cure) = match (overwrite, eviction) {
             (None, None) => return None,
             (Some(overwrite), None) => (overwrite, OVERWRITE_CURE),
@@ -181,6 +219,13 @@ impl Run {
             None => Ok(String::new()),
         }
     }
+}
+
+fn eviction_finding(records: u64) -> String {
+    format!(
+        "the store evicts records when it is full, and this run may fill it, which puts up to {} of its records at risk",
+        grouped(records)
+    )
 }
 
 /// The place for the question, if a user can answer it. Reading the terminal would stop a job in the background.
