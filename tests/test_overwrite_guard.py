@@ -302,20 +302,66 @@ def test_a_cache_that_is_full_of_earlier_runs_admits_only_runs_with_their_keys(t
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(("key", "database"), [("session:%d", 0), ("%d", 3)])
-def test_a_full_redis_loses_next_to_nothing_before_the_refusal(servers: Servers, tmp_path: Path, key: str, database: int) -> None:
+@pytest.mark.parametrize(
+    ("write", "database", "rights"),
+    [("SET session:%d", 0, "+@all"), ("SET %d", 0, "+@all"), ("HSET %d name", 0, "+@all"), ("SET %d", 3, "+@all"), ("SET %d", 0, "-scan")],
+)
+def test_a_full_redis_loses_next_to_nothing_before_the_refusal(servers: Servers, tmp_path: Path, write: str, database: int, rights: str) -> None:
     with store(f"{REDIS} --maxmemory 16mb --maxmemory-policy allkeys-lru", tmp_path) as address:
         redis = ("redis-cli", "-u", f"redis://{address}/{database}")
-        filling = "".join(f"SET {key % number} {1000 * 'v'}\r\n" for number in range(20000))
+        filling = "".join(f"{write % number} {1000 * 'v'}\r\n" for number in range(20000))
         subprocess.run([*redis, "--pipe"], input=filling, text=True, check=True)
+        subprocess.run([*redis, "ACL", "SETUSER", "default", rights], check=True)
         before = int(subprocess.check_output([*redis, "DBSIZE"]))
-        words = ("--target", f"redis://{address}", "--key-prefix", "b:", "--records", "20000", "--tasks", "128", "--batch-size", "1024")
+        words = ("--target", f"redis://{address}", "--records", "200000", "--tasks", "128", "--batch-size", "1024")
         assert EVICTION in refusal(*words)
-        # A few connections are needed to ask at all, and each takes the memory of some dozens of records.
-        assert before - int(subprocess.check_output([*redis, "DBSIZE"])) < 200
-        program, user = at_the_question(servers, CLIENT, *SHORT, "--target", f"redis://{address}", "--cache")
+        # Redis needs memory for each connection, and for the statistics of each command that it executes for the first time.
+        assert before - int(subprocess.check_output([*redis, "DBSIZE"])) < 300
+        program, user = at_the_question(servers, CLIENT, *SHORT, "--target", f"redis://{address}", "--cache", "--key-prefix", "b:")
         os.write(user, b"y\n")
         assert program.wait(RUN_SECS_MAX) == 0
+
+
+@pytest.mark.full
+def test_a_redis_below_three_quarters_loses_nothing_to_reads(tmp_path: Path) -> None:
+    with store(f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", tmp_path) as address:
+        redis = ("redis-cli", "-u", f"redis://{address}")
+        filling = "".join(f"SET {number} {10000 * 'v'}\r\n" for number in range(5000, 7100))
+        subprocess.run([*redis, "--pipe"], input=filling, text=True, check=True)
+        assert FINDING in refusal("--target", f"redis://{address}", "--records", "20000", "--tasks", "16", "--batch-size", "1024")
+        reads = ("--target", f"redis://{address}", "--no-load", "--no-verify", "--workload", "C", "--records", "7100")
+        assert EVICTION in refusal(*reads, "--tasks", "8", "--batch-size", "512", "--operations", "100000")
+        assert refusal(*reads, "--in-flight", "16") == ""
+        assert subprocess.check_output([*redis, "DBSIZE"]) == b"2100\n"
+
+
+@pytest.mark.full
+def test_the_sample_that_is_read_back_does_not_count_as_all_records(tmp_path: Path) -> None:
+    with store(f"{REDIS} --maxmemory 160mb --maxmemory-policy allkeys-lru", tmp_path) as address:
+        subprocess.run(["redis-cli", "-u", f"redis://{address}", "SET", "session", "mine"], check=True)
+        words = ("--target", f"redis://{address}", "--records", "300000", "--tasks", "128", "--batch-size", "4096")
+        assert ONE_AT_RISK in refusal(*words, "--audit")
+        assert refusal(*words) == ""
+
+
+@pytest.mark.full
+def test_a_memcached_whose_pages_belong_to_another_size_counts_as_full(tmp_path: Path) -> None:
+    with store(MEMCACHED, tmp_path) as address, socket.create_connection(tuple(address.split(":")), RUN_SECS_MAX) as connection:
+        keys = [b"page:%d" % number for number in range(1500)]
+        connection.sendall(b"".join(b"set %s 0 0 50000 noreply\r\n%s\r\n" % (key, 50000 * b"v") for key in keys))
+        connection.sendall(b"".join(b"delete %s noreply\r\n" % key for key in keys) + b"set session 0 0 128\r\n" + 128 * b"v" + b"\r\n")
+        assert connection.recv(100) == b"STORED\r\n"
+        words = ("--target", f"memcached://{address}", "--records", "50000")
+        assert ONE_AT_RISK in refusal(*words)
+        connection.sendall(b"delete session\r\n")
+        assert connection.recv(100) == b"DELETED\r\n"
+        assert refusal(*words, "--records", "100") == ""
+
+
+def test_the_counters_of_an_earlier_run_are_not_at_risk(servers: Servers) -> None:
+    server = servers.start(*CACHE)
+    assert refusal("--hosts", server.host, "--mix", "read=0.5,incr=0.5") == ""
+    assert refusal("--hosts", server.host, *OVERFILLING, "--value-bytes", "128", "--records", "1000000") == ""
 
 
 def test_a_tiny_run_does_not_make_a_full_batchkv_evict(servers: Servers) -> None:
@@ -346,6 +392,9 @@ def test_the_replies_in_flight_count_against_the_memory_of_redis(tmp_path: Path)
             assert ONE_AT_RISK in refusal(*words, "--tasks", "8", *only_reads)
         assert ONE_AT_RISK in refusal(*words, "--tasks", "8", "--operations", "10", "--warmup-secs", "1")
         assert ONE_AT_RISK in refusal(*words, "--tasks", "8", "--in-flight", "16", "--records", "150")
+        # Without a flag for the load, a calibration sends full batches.
+        calibrated = ("--target", f"redis://{address}", "--records", "20", "--value-bytes", "100000", "--operations", "10")
+        assert ONE_AT_RISK in run("batchkv-client", *calibrated, code=2)
         paced = ("--rate", "500", "--secs", "1", "--warmup-secs", "0", "--records", "100", "--key-prefix", "paced:")
         run("batchkv-client", "--target", f"redis://{address}", *paced)
 

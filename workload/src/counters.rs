@@ -2,7 +2,7 @@
 //! other records are no numbers.
 
 /// The most counters of a workload. Their keys have at most eight bytes.
-pub(crate) const COUNTERS_MAX: u64 = 10_000_000;
+pub const COUNTERS_MAX: u64 = 10_000_000;
 /// The record of counter 0. Inserts never reach it.
 pub const FIRST_RECORD: u64 = 1 << 47;
 /// The value at which each counter begins, as text. A counter has no checksum, so only its size tells it from a user's number.

@@ -246,29 +246,14 @@ impl KeyFormat {
     #[inline]
     pub fn is_foreign(&self, key: &[u8]) -> bool {
         let is_counter = matches!(key, [KEY_LETTER, b'0'..=b'9', ..]);
-        self.prefix()
-            .map_or(is_counter, |_| !self.is_record_key(key))
-    }
-
-    /// Whether `key` has the form of this format's records or counters.
-    pub fn matches(&self, key: &[u8]) -> bool {
-        self.is_record_key(key) || self.has_number_after(&[KEY_LETTER], key)
-    }
-
-    #[inline]
-    fn is_record_key(&self, key: &[u8]) -> bool {
-        match self.style {
-            KeyStyle::Decimal => self.has_number_after(b"", key),
-            KeyStyle::User => self.has_number_after(b"user", key),
-        }
-    }
-
-    /// Whether `key` consists of the prefix, `letters`, and one or more digits.
-    #[inline]
-    fn has_number_after(&self, letters: &[u8], key: &[u8]) -> bool {
-        key.strip_prefix(self.prefix().unwrap_or_default().as_bytes())
-            .and_then(|rest| rest.strip_prefix(letters))
-            .is_some_and(|digits| !digits.is_empty() && digits.iter().all(u8::is_ascii_digit))
+        self.prefix().map_or(is_counter, |prefix| {
+            let rest = key.strip_prefix(prefix.as_bytes());
+            let digits = rest.and_then(|rest| match self.style {
+                KeyStyle::Decimal => Some(rest),
+                KeyStyle::User => rest.strip_prefix(b"user"),
+            });
+            digits.is_none_or(|it| it.is_empty() || !it.iter().all(u8::is_ascii_digit))
+        })
     }
 }
 

@@ -48,7 +48,7 @@ mod update;
 
 pub use access::FAILOVER_TIME;
 pub use address::StoreAddress;
-pub use contents::{CacheUsage, Contents};
+pub use contents::{CacheUsage, Contents, SampledRecord};
 pub use contract::{Diagnosis, Occasion};
 pub use fault_plan::{FaultPlan, RECOVERY_TIME, SILENCE_LIMIT};
 pub use pipe::MemberInUse;

@@ -2,7 +2,7 @@ use batchkv_workload::key_prefix::{KEY_PREFIX_BYTES_MAX, KeyPrefixError};
 use batchkv_workload::{
     FormattedKeys, KeyBuf, KeyFormat, KeyPrefix, KeyStyle, Options, RecordKey, Spec,
 };
-use batchkv_workload::{counters, expected_shares, fingerprint, keys};
+use batchkv_workload::{expected_shares, fingerprint, keys};
 
 fn spec(prefix: Option<&str>) -> Spec {
     let options = Options {
@@ -44,27 +44,6 @@ fn only_keys_that_a_prefixed_workload_cannot_write_are_foreign() {
     for key in ["0", "b:", "b:x", "b:1:name", "b:user1", "c:1"] {
         assert!(spec(Some("b:")).keys().is_foreign(key.as_bytes()), "{key}");
         assert!(!spec(None).keys().is_foreign(key.as_bytes()), "{key}");
-    }
-}
-
-#[test]
-fn a_format_matches_its_records_and_counters_and_no_other_key() {
-    for prefix in ["", "b:"] {
-        let decimal = KeyFormat::new(KeyStyle::Decimal, prefix.parse().ok());
-        let user = KeyFormat::new(KeyStyle::User, prefix.parse().ok());
-        for record in [0, 17, counters::FIRST_RECORD] {
-            assert!(decimal.matches(decimal.key(record).as_bytes()));
-            assert!(user.matches(user.key(record).as_bytes()));
-        }
-        for rest in ["", "c", "user", "1:name", "session1", "other:1"] {
-            let key = format!("{prefix}{rest}");
-            assert!(
-                !decimal.matches(key.as_bytes()) && !user.matches(key.as_bytes()),
-                "{key}"
-            );
-        }
-        assert!(!decimal.matches(user.key(17).as_bytes()));
-        assert!(!user.matches(decimal.key(17).as_bytes()));
     }
 }
 

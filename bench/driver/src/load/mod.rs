@@ -30,7 +30,7 @@ mod start_times;
 mod step;
 pub(crate) mod survey;
 pub(crate) mod task;
-mod task_set;
+pub(crate) mod task_set;
 #[cfg(test)]
 pub(crate) mod test_server;
 mod update_state;

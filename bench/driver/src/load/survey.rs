@@ -1,8 +1,9 @@
 //! Looks before the first write whether the run's keys hold values that no benchmark wrote.
 
 use batchkv_protocol::record::parse_number;
+use batchkv_targets::SampledRecord;
 use batchkv_workload::counters::{self, FIRST_RECORD};
-use batchkv_workload::{Kind, Spec, ValueFormat};
+use batchkv_workload::{Kind, Spec, ValueFormat, keys};
 
 use crate::command::config::Config;
 
@@ -22,7 +23,7 @@ pub(crate) struct UserRecords {
     pub(crate) read_failure: Option<String>,
     /// The records with a value of an earlier run.
     pub(crate) of_benchmark: u64,
-    /// The earlier records whose allocation fits this run's values.
+    /// The earlier records whose length is between this run's mean and maximum. Overwriting them needs no new memory.
     pub(crate) reusable: u64,
 }
 
@@ -77,15 +78,29 @@ pub(super) fn batch_size(config: &Config) -> usize {
     config.batch_size.max(fitting.min(BATCH_SIZE_MAX))
 }
 
-/// Whether a run of the benchmark has left this value in this record. A very short value counts only if this run writes such ones.
+/// Whether a run of the benchmark has left this value in this record.
 pub(super) fn is_of_benchmark(spec: &Spec, record: u64, value: &[u8]) -> bool {
     if record >= FIRST_RECORD {
-        return parse_number(value).and_then(counters::increments).is_some();
+        return is_counter(value);
     }
+    has_checksum(spec, spec.keys().key(record).hash(), value)
+}
+
+/// Whether a run of the benchmark has left this record, with any prefix or style of keys.
+pub(crate) fn is_sample_of_benchmark(spec: &Spec, record: &SampledRecord) -> bool {
+    is_counter(&record.value)
+        || has_checksum(spec, keys::hash(record.key.as_bytes()), &record.value)
+}
+
+fn is_counter(value: &[u8]) -> bool {
+    parse_number(value).and_then(counters::increments).is_some()
+}
+
+/// A very short value counts only if this run writes such ones.
+fn has_checksum(spec: &Spec, key_hash: u64, value: &[u8]) -> bool {
     if value.len() < PROVEN_BYTES_MIN.min(spec.value_sizes().bytes_min()) {
         return false;
     }
-    let key_hash = spec.keys().key(record).hash();
     let formats = [ValueFormat::Binary, ValueFormat::Text];
     formats
         .into_iter()

@@ -30,7 +30,7 @@ use crate::load::worker_stats::Stage;
 use crate::terminal::counted;
 
 /// Records that a client reads back, unless it is to audit all.
-const READ_BACK_MAX: usize = 1 << 16;
+pub(crate) const READ_BACK_MAX: usize = 1 << 16;
 /// Failed steps outside the workload are repeated until this many rounds in a row have brought no success.
 const FRUITLESS_ROUNDS_MAX: u32 = 10;
 /// Each such round lengthens the pause before the next one by this time.

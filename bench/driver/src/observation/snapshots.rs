@@ -320,6 +320,7 @@ impl Snapshots {
             Some(Contents {
                 first_keys: (state.records == 0).then(Vec::new),
                 cache: state.bytes_until_eviction.map(usage),
+                ..Contents::default()
             })
         };
         let servers = look

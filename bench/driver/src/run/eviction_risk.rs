@@ -3,6 +3,7 @@
 use batchkv_targets::CacheUsage;
 
 use crate::command::config::Config;
+use crate::load::task_set::READ_BACK_MAX;
 
 /// A store needs more memory than the keys and values have. memcached rounds up by a quarter, and Redis adds up to 100 bytes.
 const SIZE_FACTOR: f64 = 1.25;
@@ -18,6 +19,8 @@ pub(super) struct MemoryDemand {
     pub(super) operations_in_flight: u64,
     /// The mean size of a key with its value.
     pub(super) record_bytes: f64,
+    /// The mean size of the values that the run reads without having written them. They may be longer than its own.
+    pub(super) stored_value_bytes: f64,
 }
 
 impl MemoryDemand {
@@ -29,21 +32,45 @@ impl MemoryDemand {
             .saturating_sub(self.reusable_keys)
             .max(overwrite);
         let buffered = u64::from(cache.counts_buffers) * self.operations_in_flight;
-        let bytes_each = SIZE_FACTOR * self.record_bytes + OVERHEAD_BYTES;
-        records.saturating_add(buffered) as f64 * bytes_each > cache.free_bytes as f64
+        let memory = |count: u64, bytes: f64| count as f64 * (SIZE_FACTOR * bytes + OVERHEAD_BYTES);
+        let reply_bytes = self.record_bytes.max(self.stored_value_bytes);
+        memory(records, self.record_bytes) + memory(buffered, reply_bytes) > cache.free_bytes as f64
     }
 }
 
-/// An upper bound on the operations that all clients have in flight, in the workload or when they read their records back.
+/// Estimates the most operations that all clients together have in flight, from the calibration to the end of the run.
 pub(super) fn operations_in_flight(config: &Config) -> u64 {
+    workload_in_flight(config).max(read_back_in_flight(config))
+}
+
+fn workload_in_flight(config: &Config) -> u64 {
     let clients = u64::from(config.position.clients);
-    let secs = (config.warmup_secs + config.measured_secs) as f64;
-    let offered = config.offer.map(|offer| (offer.ops_per_sec * secs) as u64);
-    // `--operations` does not limit a warm-up.
-    let counted = config.operations.filter(|_| config.warmup_secs == 0);
-    let own = config.in_flight_max().min(offered.unwrap_or(u64::MAX));
-    let workload = own.saturating_mul(clients).min(counted.unwrap_or(u64::MAX));
+    let mut per_client = config.in_flight_max();
+    if let Some(offer) = config.offer {
+        let secs = (config.warmup_secs + config.measured_secs) as f64;
+        per_client = per_client.min((offer.ops_per_sec * secs) as u64);
+    }
+    let in_flight = per_client.saturating_mul(clients);
+    // `--operations` limits neither a calibration nor a warm-up.
+    match config.operations {
+        Some(operations) if !config.has_calibration && config.warmup_secs == 0 => {
+            in_flight.min(operations)
+        }
+        _ => in_flight,
+    }
+}
+
+fn read_back_in_flight(config: &Config) -> u64 {
+    if !config.verify {
+        return 0;
+    }
     let requests = config.loading_tasks as usize * config.loading_window * config.hosts.len();
-    let reading_back = (requests.saturating_mul(config.batch_size) as u64).saturating_mul(clients);
-    workload.max(reading_back.min(config.spec.records()))
+    let mut per_client = requests.saturating_mul(config.batch_size);
+    if !config.audit {
+        per_client = per_client.min(READ_BACK_MAX);
+    }
+    let clients = u64::from(config.position.clients);
+    (per_client as u64)
+        .saturating_mul(clients)
+        .min(config.spec.records())
 }

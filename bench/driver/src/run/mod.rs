@@ -34,7 +34,7 @@ use tokio::time::{sleep_until, timeout};
 
 use crate::client_barrier::barrier::{Barrier, BarrierPoint, PeerDeparture};
 use crate::clock::{never, unix_secs};
-use crate::command::config::Config;
+use crate::command::config::{Config, Overwrite};
 use crate::command::config_error::ConfigError;
 use crate::load::cluster_stats::DEADLINE;
 use crate::load::control::{Command, SETTLE_TIME};
@@ -158,6 +158,10 @@ struct Run {
     /// The first flag that does not fit the servers.
     wrong_flag: Option<ConfigError>,
     user_records: UserRecords,
+    /// The user has given up the store's records, by `--overwrite` or at the terminal.
+    has_consent: bool,
+    /// The most keys that this client reads in one round of the survey.
+    survey_round_keys_max: u64,
     /// The client has abandoned its requests. Later failures follow from that.
     has_aborted: bool,
     /// The time at which an interrupted client abandons its unanswered requests.
@@ -193,6 +197,8 @@ impl Run {
             done: 0,
             wrong_flag: None,
             user_records: UserRecords::default(),
+            has_consent: config.overwrite == Overwrite::Always,
+            survey_round_keys_max: survey_rounds::ROUND_KEYS_MAX,
             has_aborted: false,
             abandon_at: None,
             lost_servers: HashSet::new(),

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
-use std::sync::Arc;
 use std::thread;
 
 use anyhow::{Context, bail};
@@ -15,12 +14,15 @@ use super::eviction_risk::{MemoryDemand, operations_in_flight};
 use super::survey_rounds::SurveyResult;
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
+use crate::load::survey::is_sample_of_benchmark;
 use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
 const OVERWRITE_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite replaces these values.";
-const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records and --in-flight. \
+const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records, --in-flight and --batch-size. \
                              With --overwrite, the run may destroy these records.";
+const FULL_CURE: &str = "The store is over three quarters full, so even reads may make it evict. Use an empty or larger store. \
+                         With --overwrite, the run may destroy these records.";
 
 /// The run has ended before its first write, because of this finding.
 #[derive(Debug, thiserror::Error)]
@@ -39,48 +41,44 @@ impl OverwriteRefused {
 
 impl Run {
     /// A full Redis evicts records to make space for the workers' connections and the survey's replies.
-    /// So this check precedes both, and goes by the keys that the store lists.
+    /// So this check runs before both, and judges a small sample of the records.
     ///
     /// # Errors
     /// When the run must not connect its workers.
     pub(super) async fn guard_full_redis(&mut self) -> anyhow::Result<()> {
         let is_running_store = self.config.has_targets() && self.config.started_store.is_none();
-        if !is_running_store || self.config.overwrite == Overwrite::Always {
+        if !is_running_store || self.has_consent {
             return Ok(());
         }
         let contents = self.contents().await;
-        let full_cache = contents
+        let Some(cache) = contents
             .cache
-            .filter(|it| it.counts_buffers && it.free_bytes == 0);
-        let Some(cache) = full_cache else {
+            .filter(|it| it.evicts_for_reads() && it.records > 0)
+        else {
             return Ok(());
         };
-        let format = self.config.spec.keys();
-        let mut keys = contents.first_keys.iter().flatten();
-        if !cache.has_other_databases && keys.all(|key| format.matches(key.as_bytes())) {
+        let sample = contents.sample;
+        let is_ours = |record| is_sample_of_benchmark(&self.config.spec, record);
+        if !cache.has_other_databases && !sample.is_empty() && sample.iter().all(is_ours) {
             return Ok(());
         }
         self.ask_for_consent(OverwriteRefused {
             finding: eviction_finding(cache.records),
-            cure: EVICTION_CURE,
+            cure: FULL_CURE,
         })
-        .await?;
-        // The question has named all records of the store, so the survey could find no further ones.
-        Arc::make_mut(&mut self.config).overwrite = Overwrite::Always;
-        Ok(())
+        .await
     }
 
     /// # Errors
     /// When the run must not write.
     pub(super) async fn guard_user_records(&mut self) -> anyhow::Result<()> {
-        let has_consent = self.config.overwrite == Overwrite::Always;
-        let survey = if has_consent {
+        let survey = if self.has_consent {
             None
         } else {
             self.survey().await
         };
         let refusal = self.refusal(survey).await;
-        let Some(refusal) = refusal.filter(|_| !has_consent) else {
+        let Some(refusal) = refusal.filter(|_| !self.has_consent) else {
             return Ok(());
         };
         self.ask_for_consent(refusal).await?;
@@ -111,6 +109,7 @@ impl Run {
         if !matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             bail!("the benchmark did not start, and wrote no record");
         }
+        self.has_consent = true;
         Ok(())
     }
 
@@ -142,15 +141,18 @@ impl Run {
             reusable_keys: self.sum_over_clients(self.user_records.reusable).await?,
             operations_in_flight: operations_in_flight(&self.config),
             record_bytes: self.config.spec.record_bytes(),
+            stored_value_bytes: survey.map_or(0.0, |it| it.stored_value_bytes),
         };
         let cache = survey.and_then(|it| it.cache);
         let cache = cache.filter(|it| it.records > 0 && demand.may_overfill(*it));
-        // The further survey is needless if all records are recognised already.
-        self.other_records(cache).await?;
-        if let Some(first) = survey.and_then(|it| it.first_unread) {
-            self.survey_further_records(first).await;
+        let mut others = self.other_records(cache).await;
+        if others.is_some() {
+            if let Some(first) = survey.and_then(|it| it.first_unread) {
+                self.survey_further_records(first).await;
+            }
+            others = self.other_records(cache).await;
         }
-        self.other_records(cache).await
+        others
     }
 
     /// The number of the cache's records that the clients have not recognised so far. `None` if there are none.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use batchkv_targets::{CacheUsage, Contents};
 use batchkv_workload::Kind;
-use batchkv_workload::counters::FIRST_RECORD;
+use batchkv_workload::counters::{COUNTERS_MAX, FIRST_RECORD};
 
 use super::Run;
 use super::progress::Activity;
@@ -17,7 +17,9 @@ use crate::load::survey::overwrites_records;
 /// The keys that each client reads in the first round. The survey ends after a round with a finding, so a refusal is quick.
 const ROUND_KEYS_MIN: u64 = 1 << 16;
 /// Each round doubles up to this size, since the workers hold a list of its keys.
-const ROUND_KEYS_MAX: u64 = 1 << 21;
+pub(super) const ROUND_KEYS_MAX: u64 = 1 << 21;
+/// A cache may need smaller rounds, but each round takes a round trip. With fewer keys than these, a survey would take too long.
+const CACHE_ROUND_KEYS_MIN: u64 = 64;
 /// The least number of keys in which the survey looks for further records of earlier runs.
 const FURTHER_KEYS_MIN: u64 = 1 << 10;
 /// The read-ahead stops at this multiple of the expected inserts, or of their expected time, whichever comes first.
@@ -25,13 +27,15 @@ const INSERT_MARGIN: f64 = 4.0;
 /// Every key that the contract's cases write contains this text.
 const TEST_KEY_TEXT: &str = "batchkv-";
 
-/// The facts about the store and the run from which the risk of evictions follows.
+/// The survey's inputs for estimating the risk of evictions.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SurveyResult {
     /// Present if the store evicts.
     pub(super) cache: Option<CacheUsage>,
     /// An upper bound on the number of keys that all clients write.
     pub(super) written_keys: u64,
+    /// The mean size of the values that the run reads without having written them, or 0.
+    pub(super) stored_value_bytes: f64,
     /// The first record that this client has not read. `None` if the run's database is empty.
     pub(super) first_unread: Option<u64>,
 }
@@ -46,6 +50,11 @@ impl Run {
     /// Leaves its findings in `user_records`. `None` if the run has a new store to itself.
     pub(super) async fn survey(&mut self) -> Option<SurveyResult> {
         let contents = self.contents_unless_new().await?;
+        let stored_value_bytes = if self.config.load {
+            0.0
+        } else {
+            contents.value_bytes_mean()
+        };
         let spec = self.config.spec.clone();
         let records = if overwrites_records(&self.config) {
             spec.records()
@@ -53,6 +62,10 @@ impl Run {
             0
         };
         let clients = u64::from(self.config.position.clients);
+        if let Some(cache) = contents.cache {
+            self.survey_round_keys_max =
+                (cache.replies_max / clients).clamp(CACHE_ROUND_KEYS_MIN, ROUND_KEYS_MAX);
+        }
         let own_inserts: f64 = self.insert_phases().iter().map(|it| it.inserts_max).sum();
         let mut inserts = (own_inserts as u64).saturating_mul(clients);
         let mut first_unread = None;
@@ -77,19 +90,31 @@ impl Run {
         Some(SurveyResult {
             cache: contents.cache,
             written_keys: inserts.saturating_add(records + spec.counters()),
+            stored_value_bytes,
             first_unread,
         })
     }
 
-    /// Counts the records of earlier runs that had more keys than this one. It doubles the surveyed range until it finds no more.
-    pub(super) async fn survey_further_records(&mut self, mut first: u64) {
+    /// Counts the records and counters of earlier runs that had more keys than this one.
+    pub(super) async fn survey_further_records(&mut self, first_unread: u64) {
         self.progress.begin(Activity::Survey, Instant::now());
+        self.read_while_found(0..FIRST_RECORD, first_unread).await;
+        let counters = FIRST_RECORD..FIRST_RECORD + COUNTERS_MAX;
+        self.read_while_found(counters, FIRST_RECORD + self.config.spec.counters())
+            .await;
+    }
+
+    /// Doubles the surveyed part of `records`, which ends at `first`, until a step finds no value of an earlier run.
+    async fn read_while_found(&mut self, records: Range<u64>, mut first: u64) {
         let clients = u64::from(self.config.position.clients);
         loop {
             let found_before = self.user_records.of_benchmark;
-            let end =
-                FIRST_RECORD.min(first + first.max(FURTHER_KEYS_MIN).next_multiple_of(clients));
-            first = self.read_in_rounds(first..end, None).await;
+            let keys = (first - records.start)
+                .max(FURTHER_KEYS_MIN)
+                .next_multiple_of(clients);
+            first = self
+                .read_in_rounds(first..records.end.min(first + keys), None)
+                .await;
             if self.user_records.of_benchmark == found_before {
                 return;
             }
@@ -172,11 +197,12 @@ impl Run {
             && !self.is_ending()
             && time_limit.is_none_or(|limit| began.elapsed() < limit)
         {
+            round_keys = round_keys.min(self.survey_round_keys_max);
             let end = records.end.min(first + clients * round_keys);
             self.command(Command::Survey { first, end });
             self.all_done(None).await;
             first = end;
-            round_keys = ROUND_KEYS_MAX.min(2 * round_keys);
+            round_keys *= 2;
         }
         first
     }

@@ -267,7 +267,7 @@ impl StoreProtocol for Etcd {
         let range = range.filter(|_| response.status == 200);
         Ok(Contents {
             first_keys: range.map(|range| range.kvs.into_iter().map(text).collect()),
-            cache: None,
+            ..Contents::default()
         })
     }
 

@@ -46,6 +46,7 @@ const NO_OPERATION: &str = "mn";
 const META_GET: &str = "mg";
 const STATS: &str = "stats";
 const STATS_SETTINGS: &str = "stats settings";
+const STATS_SLABS: &str = "stats slabs";
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
@@ -234,20 +235,25 @@ impl StoreProtocol for Memcached {
     }
 
     async fn contents(&mut self, store: &mut StoreStream) -> Result<Contents, Fault> {
-        let told = ask_statistics(store, STATS).await?;
+        let mut told = ask_statistics(store, STATS).await?;
+        let settings = ask_statistics(store, STATS_SETTINGS).await?;
+        // A slab page keeps its size class after its records are gone, so a memcached with few records may still be full.
+        // Other stores with this protocol have no slabs, and may not survive the question.
+        if settings.contains_key("growth_factor") {
+            told.extend(ask_statistics(store, STATS_SLABS).await?);
+        }
         let number = |name: &str| told.get(name)?.parse::<u64>().ok();
         let usage = || {
             Some(CacheUsage::new(
                 number("curr_items")?,
-                number("bytes")?,
+                number("total_malloced").or(number("bytes"))?,
                 number("limit_maxbytes")?,
             ))
         };
-        let settings = ask_statistics(store, STATS_SETTINGS).await?;
         let does_evict = settings.get("evictions").is_none_or(|it| it != "off");
         Ok(Contents {
-            first_keys: None,
             cache: usage().filter(|_| does_evict),
+            ..Contents::default()
         })
     }
 

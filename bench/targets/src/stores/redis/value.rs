@@ -98,6 +98,24 @@ pub(super) async fn ask(store: &mut StoreStream, words: &[&str]) -> Result<Value
     store.ask(&encoded(words), Value::parse).await
 }
 
+/// The reply to a command that returns a value, which need not be text. `None` if the reply is an error or has another type.
+pub(super) async fn ask_bytes(
+    store: &mut StoreStream,
+    words: &[&str],
+) -> Result<Option<Vec<u8>>, Fault> {
+    let parse = |received: &[u8]| {
+        let Some((used, reply)) = Value::parse(received)? else {
+            return Ok(None);
+        };
+        let bytes = match (reply, line(received)?) {
+            (Value::Text(_), Some(([b'$', ..], at))) => Some(received[at..used - 2].to_vec()),
+            _ => None,
+        };
+        Ok(Some((used, bytes)))
+    };
+    store.ask(&encoded(words), parse).await
+}
+
 pub(super) fn encoded(words: &[&str]) -> Vec<u8> {
     let mut command = Vec::new();
     put_head(words.len(), &mut command);
