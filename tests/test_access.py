@@ -156,6 +156,18 @@ def test_a_cluster_with_users_takes_no_member_back_without_them(servers: Servers
     servers.start(*joining, *keys.server)
 
 
+def test_a_server_with_users_does_not_start_beside_a_member_without_them(servers: Servers, tmp_path: Path) -> None:
+    keys = Keys(tmp_path / "keys")
+    founder = servers.start(*LONE_MEMBER, *keys.server[:-2])
+    joining = ("--cluster", "--join", founder.host)
+    refused = ("batchkv-server", "--listen=127.0.0.1:0", *joining, "--data-dir", tmp_path / "data", *keys.server)
+    assert "that member has no users" in run(*refused, code=1)
+    # These two are half way through the manual's steps, which the founder has missed.
+    servers.start(*joining, *keys.server, "--tls-mode", "optional")
+    servers.start(*joining, "--data-dir", tmp_path / "data", *keys.server, "--tls-mode", "optional").kill()
+    assert "that member has no users" in run(*refused, code=1)
+
+
 def test_a_member_without_users_learns_that_a_cluster_with_users_is_not_its_own(servers: Servers, tmp_path: Path) -> None:
     keys = Keys(tmp_path / "keys")
     peer = servers.start(*LONE_MEMBER, *keys.server[:-2])

@@ -63,10 +63,9 @@ pub const FEATURE_SCANS: u64 = 64;
 
 /// The server knows [updates](crate::record) and [listings](crate::listing). Clients require it, and so does a cluster of a joining server.
 pub const FEATURE_UPDATES: u64 = 512;
-/// The joining server has no users, so it would give each of its clients all rights.
-pub const FEATURE_NO_USERS: u64 = 16_384;
-const _: () =
-    assert!((FEATURE_STORE_STATE | FEATURE_NO_USERS) & crate::DurabilityLevel::FEATURES == 0);
+const _: () = assert!(
+    (FEATURE_STORE_STATE | crate::LoginPolicy::FEATURES) & crate::DurabilityLevel::FEATURES == 0
+);
 
 /// Number of operations by kind and outcome, over the whole life of a connection or a server.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, SchemaRead, SchemaWrite)]

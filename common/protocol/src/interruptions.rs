@@ -62,7 +62,7 @@ impl Interruptions {
             .store(self.heartbeat_micros.load(Acquire), Release);
     }
 
-    /// Whether a leader was silent at any time since `since`. That delays pending writes, but not the reading of sockets.
+    /// Whether a leader was silent at any time since `since`. A silent leader delays writes, but the member still reads its sockets.
     #[must_use]
     pub fn had_silent_leader(&self, since: Instant) -> bool {
         self.is_at_or_after(&self.silent_leader_micros, since)

@@ -2,7 +2,8 @@
 //! names.
 //!
 //! It connects as a peer. It may not know its cluster, its own id or the id of the other server, so all three are 0 in its
-//! hello. The hello's features have its [`DurabilityLevel`]. After the other server's hello it sends its request.
+//! hello. The hello's features have its [`DurabilityLevel`] and its [`LoginPolicy`].
+//! After the other server's hello it sends its request.
 //!
 //! ```text
 //! JoinRequest := tag 20 | token | address | peer address | machine | intent
@@ -14,10 +15,10 @@
 //!
 //! A server that is not yet a member itself answers without a hello.
 
-use crate::DurabilityLevel;
 use crate::frame::Malformed;
 use crate::hello::Role;
 use crate::limits::ADDRESS_BYTES_MAX;
+use crate::{DurabilityLevel, LoginPolicy};
 use std::time::Duration;
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -47,9 +48,9 @@ pub struct JoinRequest {
     /// It travels in the hello of the request's connection, because older servers refuse a longer request.
     #[wincode(skip)]
     pub durability: Option<DurabilityLevel>,
-    /// It travels in the hello, as [`FEATURE_NO_USERS`](crate::control::FEATURE_NO_USERS).
+    /// It travels in the hello, for the same reason.
     #[wincode(skip)]
-    pub lacks_users: bool,
+    pub logins: LoginPolicy,
 }
 
 /// The purpose of a [`JoinRequest`].

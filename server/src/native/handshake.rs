@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_protocol::control::{
-    FEATURE_CLUSTER, FEATURE_MAP, FEATURE_NO_USERS, FEATURE_REFERENCES, FEATURE_SCANS,
-    FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES,
-    FEATURE_UPDATES, MAGIC, THREAD_TIMES_SETTING, VERSION,
+    FEATURE_CLUSTER, FEATURE_MAP, FEATURE_REFERENCES, FEATURE_SCANS, FEATURE_SERVER_TIME,
+    FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES, FEATURE_UPDATES, MAGIC,
+    THREAD_TIMES_SETTING, VERSION,
 };
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::store_state::STORE_STATE_SETTING;
 use batchkv_protocol::{
-    Control, DetailedStatus, DurabilityLevel, FullStatus, Hello, Role, SendBuffer, ServerHello,
-    ServerLimits, Status,
+    Control, DetailedStatus, DurabilityLevel, FullStatus, Hello, LoginPolicy, Role, SendBuffer,
+    ServerHello, ServerLimits, Status,
 };
 use batchkv_telemetry::ThreadTimes;
 
@@ -64,7 +64,7 @@ pub(crate) struct HandshakeResult {
     pub(crate) role: Role,
     /// Only a server that asks to join tells these two.
     pub(crate) durability: Option<DurabilityLevel>,
-    pub(crate) lacks_users: bool,
+    pub(crate) logins: LoginPolicy,
     /// Answers may refer to earlier values.
     pub(crate) references: bool,
     /// Answer frames report the server's time.
@@ -106,7 +106,7 @@ impl ServerIdentity {
         Ok(HandshakeResult {
             role: hello.role,
             durability: DurabilityLevel::of_features(hello.features),
-            lacks_users: hello.features & FEATURE_NO_USERS != 0,
+            logins: LoginPolicy::of_features(hello.features),
             references: features & FEATURE_REFERENCES != 0,
             timed: features & FEATURE_SERVER_TIME != 0,
             maps: features & FEATURE_MAP != 0,

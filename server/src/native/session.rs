@@ -356,7 +356,7 @@ impl<R: Send + 'static> Session<R> {
             mut question => {
                 if let Control::JoinRequest(request) = &mut question {
                     request.durability = greeted.durability;
-                    request.lacks_users = greeted.lacks_users;
+                    request.logins = greeted.logins;
                 }
                 let admin_api = admin_api.filter(|_| is_admin_request(greeted.role, &question));
                 let admin_api = admin_api.ok_or(ProtocolError::Unexpected)?;

@@ -16,7 +16,8 @@ pub(super) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
 const FAST_KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(1))
     .with_interval(Duration::from_secs(1));
-/// This `TCP_USER_TIMEOUT` ends between the first two fast probes. It also covers unacknowledged answers, which suspend the probes.
+/// The kernel sends no probes while an answer is unacknowledged, so this `TCP_USER_TIMEOUT` covers that case.
+/// It expires between the first two fast probes.
 const FAST_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Closes a connection after two seconds of silence, until it is stopped.

@@ -1,4 +1,4 @@
-//! A data directory remembers that its server has required logins. So a restart that forgets `--auth-file` opens its records to nobody.
+//! A data directory remembers that its server has required logins. The server then refuses to start there without `--auth-file`.
 
 use std::fs;
 use std::path::PathBuf;

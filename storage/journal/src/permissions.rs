@@ -63,7 +63,8 @@ fn is_of_store(name: &str) -> bool {
     fixed_names.contains(&name) || kinds.iter().any(|kind| kind.number(name).is_some())
 }
 
-/// `path` may be a link to another disk. Links below it are not the store's, so they are not followed. It goes on after a failure.
+/// `path` may be a link to another disk. Links below it are not the store's, so they are not followed.
+/// If one file's mode cannot be changed, the other files still become private.
 fn make_tree_private(path: &Path) -> io::Result<()> {
     let metadata = fs::metadata(path)?;
     let mut result = make_private(path, metadata.permissions().mode());

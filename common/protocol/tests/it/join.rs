@@ -8,7 +8,7 @@ use batchkv_protocol::{Control, JoinAnswer, JoinRequest, Malformed, frame};
 fn request(address: &str) -> Control {
     Control::JoinRequest(JoinRequest {
         durability: None,
-        lacks_users: false,
+        logins: batchkv_protocol::LoginPolicy::default(),
         token: 7,
         address: address.to_owned(),
         peer_address: "h:2".to_owned(),

@@ -50,6 +50,7 @@ mod local_groups;
 mod member_clocks;
 mod member_disks;
 mod member_durability;
+mod member_logins;
 mod member_memory;
 mod outcome_release;
 mod own_name;
@@ -267,11 +268,12 @@ impl<E: Exportable, P: ProposalContext> Node<E, P> {
     /// Adds a new server to the cluster, or tells it which server can.
     pub async fn join(&self, request: JoinRequest) -> JoinAnswer {
         // A member of another cluster may ask here because this server has taken over a former peer's address.
+        // That member must hear that this is another cluster, not that its users differ from ours.
         let own_cluster = self.shared.directory().cluster();
         let is_foreign = matches!(request.intent, Intent::Return { cluster, .. } if Some(cluster) != own_cluster);
-        if request.lacks_users && !is_foreign && self.shared.access.requires_login() {
-            let reason = "the cluster has users, and this server would give every client all rights: add --auth-file".to_owned();
-            return JoinAnswer::Refused { reason };
+        let own_logins = member_logins::policy(&self.shared.access);
+        if !is_foreign && let Some(refusal) = member_logins::refusal(own_logins, request.logins) {
+            return refusal;
         }
         match request.intent {
             Intent::Join | Intent::Found => admission::answer(&self.shared, request).await,

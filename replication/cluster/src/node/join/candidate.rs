@@ -16,6 +16,7 @@
 
 use super::round::{JoinedCluster, Round, cofounders, knows_no_cluster};
 use crate::directory::Directory;
+use crate::node::member_logins;
 use crate::node::start_error::StartError;
 use batchkv_protocol::join::{Intent, Membership, PROMISE_TIME};
 use batchkv_protocol::{JoinAnswer, JoinRequest};
@@ -118,6 +119,13 @@ impl Candidate {
         if other.token == self.me.token {
             return JoinAnswer::Yourself;
         }
+        if let (Stage::Returning { cluster, .. }, Intent::Return { cluster: its, .. }) =
+            (&self.stage, other.intent)
+            && its == *cluster
+            && let Some(refusal) = member_logins::refusal(self.me.logins, other.logins)
+        {
+            return refusal;
+        }
         let undecided = |reason: &str| JoinAnswer::Undecided {
             reason: reason.to_owned(),
         };
@@ -204,6 +212,7 @@ impl Search {
 mod tests {
     use super::*;
     use crate::node::join::round::SeedAnswers;
+    use batchkv_protocol::LoginPolicy;
 
     fn server(number: u128, intent: Intent) -> JoinRequest {
         JoinRequest {
@@ -213,7 +222,7 @@ mod tests {
             machine: 0,
             intent,
             durability: None,
-            lacks_users: false,
+            logins: LoginPolicy::Optional,
         }
     }
 
@@ -301,6 +310,34 @@ mod tests {
             membership: Membership::Unknown,
         };
         assert_eq!(other, known);
+    }
+
+    #[test]
+    fn of_two_returning_members_with_and_without_users_the_one_that_asks_is_refused() {
+        use LoginPolicy::{NoUsers, Optional, Required};
+        let returning = |cluster, number: u64, logins| JoinRequest {
+            logins,
+            ..server(
+                number.into(),
+                Intent::Return {
+                    cluster,
+                    server: number,
+                },
+            )
+        };
+        for own in [NoUsers, Optional, Required] {
+            let mut back = Candidate::new(returning(77, 1, own));
+            back.return_as(77, 1, Arc::default());
+            for other in [NoUsers, Optional, Required] {
+                let mut is_refused = |cluster| {
+                    let answer = back.answer(&returning(cluster, 2, other), Instant::now());
+                    matches!(answer, JoinAnswer::Refused { .. })
+                };
+                let is_conflict = matches!((own, other), (NoUsers, Required) | (Required, NoUsers));
+                assert_eq!(is_refused(77), is_conflict, "{own:?}, {other:?}");
+                assert!(!is_refused(78));
+            }
+        }
     }
 
     #[test]

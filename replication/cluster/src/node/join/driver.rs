@@ -7,6 +7,7 @@ use super::round::{JoinedCluster, Round};
 use super::survey::Survey;
 use crate::directory::{Command, Directory, ServerDescription};
 use crate::node::identity::Identity;
+use crate::node::member_logins;
 use crate::node::restore::{EngineFactory, RestoredServer};
 use crate::node::settings::{JoinMode, NodeSettings, Notice};
 use crate::node::start_error::StartError;
@@ -129,7 +130,13 @@ impl Joiner {
         let others = others.filter(|it| it.id != server && it.state != ServerState::Gone);
         let names = others.map(|it| &it.arrival.address).chain(&self.seeds);
         let (names, request) = (names.cloned().collect(), self.return_request());
-        let (mut survey, until) = (Survey::new((cluster, server)), Survey::knows_membership);
+        let mut survey = Survey::new((cluster, server));
+        // Only servers with TLS can have users. They wait for all answers, because any member's users may conflict with theirs.
+        let until: fn(&Survey) -> bool = if self.access.certificate_end().is_some() {
+            |_| false
+        } else {
+            Survey::knows_membership
+        };
         let asking = requests::survey(&names, &request, &self.access, &mut survey, until);
         let _some_are_silent = timeout(RETURN_TIMEOUT, asking).await;
         if let Some((seed, reason)) = survey.refusal {
@@ -341,7 +348,7 @@ impl ServerDescription {
             machine: self.machine,
             intent,
             durability: Some(durability),
-            lacks_users: !access.has_users(),
+            logins: member_logins::policy(access),
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::node::settings::NodeSettings;
 use crate::node::system::{Listener, Socket, admit};
 use batchkv_protocol::control::NOT_A_MEMBER_YET;
 use batchkv_protocol::join::NEWCOMER;
-use batchkv_protocol::{Control, ErrorFrame, Hello, ReceiveBuffer, SendBuffer};
+use batchkv_protocol::{Control, ErrorFrame, Hello, LoginPolicy, ReceiveBuffer, SendBuffer};
 use batchkv_security::{AccessControl, Rights};
 use std::io;
 use std::sync::{Arc, MutexGuard};
@@ -87,7 +87,9 @@ async fn answer(
     if !is_newcomer || !peer.rights().include(Rights::ADMIN) {
         let text = NOT_A_MEMBER_YET.to_owned();
         Control::Error(ErrorFrame { text }).write(&mut out);
-    } else if let Ok(Control::JoinRequest(request)) = read_frame(&mut stream, &mut input).await {
+    } else if let Ok(Control::JoinRequest(mut request)) = read_frame(&mut stream, &mut input).await
+    {
+        request.logins = LoginPolicy::of_features(hello.map_or(0, |hello| hello.features));
         let answer = candidate.lock().answer(&request, Instant::now());
         Control::JoinAnswer(answer).write(&mut out);
     }

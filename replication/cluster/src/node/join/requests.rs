@@ -7,7 +7,7 @@ use super::round::{Answer, JoinedCluster, RequestError, Round, SeedAnswers};
 use super::survey::Survey;
 use crate::node::system::{self, Stream, connect};
 use batchkv_consensus::transport::race::first_to_succeed;
-use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_NO_USERS, FEATURE_UPDATES};
+use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_UPDATES};
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
 use batchkv_protocol::{
@@ -169,8 +169,10 @@ async fn ask(address: SocketAddr, request: &JoinRequest, access: &AccessControl)
     let asking = async {
         let stream = connect(address, access).await?;
         let durability = request.durability.map_or(0, DurabilityLevel::features);
-        let users = u64::from(request.lacks_users) * FEATURE_NO_USERS;
-        let hello = Hello::new(NEWCOMER, FEATURE_UPDATES | durability | users);
+        let hello = Hello::new(
+            NEWCOMER,
+            FEATURE_UPDATES | durability | request.logins.features(),
+        );
         exchange(stream, hello, Control::JoinRequest(request.clone())).await
     };
     let answer = timeout(ANSWER_TIMEOUT, asking).await;
