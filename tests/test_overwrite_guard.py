@@ -323,16 +323,39 @@ def test_a_full_redis_loses_next_to_nothing_before_the_refusal(servers: Servers,
 
 
 @pytest.mark.full
-def test_a_redis_below_three_quarters_loses_nothing_to_reads(tmp_path: Path) -> None:
+def test_a_redis_below_three_quarters_loses_nothing_to_reads_of_long_values(tmp_path: Path) -> None:
     with store(f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", tmp_path) as address:
         redis = ("redis-cli", "-u", f"redis://{address}")
-        filling = "".join(f"SET {number} {10000 * 'v'}\r\n" for number in range(5000, 7100))
+        filling = "".join(f"SETRANGE {number} {100_000 if number < 150 else 20} v\r\n" for number in range(10000))
         subprocess.run([*redis, "--pipe"], input=filling, text=True, check=True)
-        assert FINDING in refusal("--target", f"redis://{address}", "--records", "20000", "--tasks", "16", "--batch-size", "1024")
-        reads = ("--target", f"redis://{address}", "--no-load", "--no-verify", "--workload", "C", "--records", "7100")
-        assert EVICTION in refusal(*reads, "--tasks", "8", "--batch-size", "512", "--operations", "100000")
-        assert refusal(*reads, "--in-flight", "16") == ""
-        assert subprocess.check_output([*redis, "DBSIZE"]) == b"2100\n"
+        words = ("--target", f"redis://{address}", "--records", "1000", "--tasks", "8", "--batch-size", "512", "--operations", "100000")
+        for only_reads in ((), ("--no-load", "--no-verify", "--workload", "C")):
+            said = refusal(*words, *only_reads)
+            assert "has the form of the run's keys" in said and "--key-prefix" in said
+        assert subprocess.check_output([*redis, "DBSIZE"]) == b"10000\n"
+        for other_keys in (("--key-prefix", "b:"), ("--keys", "user")):
+            assert refusal(*words, *other_keys) == ""
+
+
+@pytest.mark.full
+def test_a_run_that_only_reads_finds_one_long_value_among_many_records_of_redis(tmp_path: Path) -> None:
+    with store(f"{REDIS} --maxmemory 64mb --maxmemory-policy allkeys-lru", tmp_path) as address:
+        redis = ("redis-cli", "-u", f"redis://{address}")
+        filling = "SETRANGE 0 1000000 v\r\n" + "".join(f"SET session:{number} mine\r\n" for number in range(50000))
+        subprocess.run([*redis, "--pipe"], input=filling, text=True, check=True)
+        reads = ("--no-load", "--no-verify", "--workload", "C", "--tasks", "8", "--batch-size", "512", "--operations", "100000")
+        assert "key '0'" in refusal("--target", f"redis://{address}", *reads)
+        assert subprocess.check_output([*redis, "DBSIZE"]) == b"50001\n"
+
+
+@pytest.mark.full
+def test_values_of_many_sizes_need_a_page_of_memcached_for_each(tmp_path: Path) -> None:
+    with store(f"{MEMCACHED} -m 32", tmp_path) as address, socket.create_connection(tuple(address.split(":")), RUN_SECS_MAX) as connection:
+        connection.sendall(b"set session 0 0 4\r\nmine\r\n")
+        assert connection.recv(100) == b"STORED\r\n"
+        words = ("--target", f"memcached://{address}", "--records", "1000")
+        assert ONE_AT_RISK in refusal(*words, "--value-bytes", "16..20000")
+        assert refusal(*words, "--value-bytes", "9000..11000") == ""
 
 
 @pytest.mark.full

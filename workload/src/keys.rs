@@ -246,14 +246,19 @@ impl KeyFormat {
     #[inline]
     pub fn is_foreign(&self, key: &[u8]) -> bool {
         let is_counter = matches!(key, [KEY_LETTER, b'0'..=b'9', ..]);
-        self.prefix().map_or(is_counter, |prefix| {
-            let rest = key.strip_prefix(prefix.as_bytes());
-            let digits = rest.and_then(|rest| match self.style {
-                KeyStyle::Decimal => Some(rest),
-                KeyStyle::User => rest.strip_prefix(b"user"),
-            });
-            digits.is_none_or(|it| it.is_empty() || !it.iter().all(u8::is_ascii_digit))
-        })
+        self.prefix()
+            .map_or(is_counter, |_| !self.has_record_form(key))
+    }
+
+    /// Whether `key` consists of the prefix, the letters of the style, and a number.
+    #[inline]
+    pub fn has_record_form(&self, key: &[u8]) -> bool {
+        let rest = key.strip_prefix(self.prefix().unwrap_or_default().as_bytes());
+        let digits = rest.and_then(|rest| match self.style {
+            KeyStyle::Decimal => Some(rest),
+            KeyStyle::User => rest.strip_prefix(b"user"),
+        });
+        digits.is_some_and(|it| !it.is_empty() && it.iter().all(u8::is_ascii_digit))
     }
 }
 

@@ -10,7 +10,7 @@ pub struct Contents {
     pub first_keys: Option<Vec<String>>,
     /// Present if it evicts records when it is full.
     pub cache: Option<CacheUsage>,
-    /// Some records of each cache whose limit [counts its buffers](CacheUsage::counts_buffers).
+    /// The first records of each Redis server that evicts. It is empty for other stores.
     pub sample: Vec<SampledRecord>,
 }
 
@@ -19,7 +19,8 @@ pub struct Contents {
 pub struct SampledRecord {
     /// Its key.
     pub key: String,
-    /// Its value, cut to the length of the benchmark's longest values. It is empty if the read fails, for example of a hash.
+    /// Its value, cut to the length of the benchmark's longest values.
+    /// It is empty if the read fails, for example because the key holds a Redis hash.
     pub value: Vec<u8>,
 }
 
@@ -34,8 +35,8 @@ pub struct CacheUsage {
     pub free_bytes: u64,
     /// Whether the buffers of requests and replies take their memory from the same limit.
     pub counts_buffers: bool,
-    /// The number of different records that it can have in its reply buffers without the risk of an eviction.
-    pub replies_max: u64,
+    /// The memory that it allocates at once for a size class of records, or 0 if it has no such classes.
+    pub page_bytes: u64,
 }
 
 impl CacheUsage {
@@ -49,25 +50,12 @@ impl CacheUsage {
             has_other_databases: false,
             free_bytes: safe_bytes.saturating_sub(used_bytes),
             counts_buffers: false,
-            replies_max: u64::MAX,
+            page_bytes: 0,
         }
-    }
-
-    /// Whether the cache is so full that connections and replies alone may make it evict.
-    #[must_use]
-    pub fn evicts_for_reads(self) -> bool {
-        self.counts_buffers && self.free_bytes == 0
     }
 }
 
 impl Contents {
-    /// The mean length of the values in the sample, or 0 without one.
-    #[must_use]
-    pub fn value_bytes_mean(&self) -> f64 {
-        let bytes: usize = self.sample.iter().map(|record| record.value.len()).sum();
-        bytes as f64 / self.sample.len().max(1) as f64
-    }
-
     /// The contents of a store with these servers.
     pub fn of_servers(servers: Vec<Self>) -> Self {
         let caches: Vec<CacheUsage> = servers.iter().filter_map(|it| it.cache).collect();
@@ -78,10 +66,7 @@ impl Contents {
             has_other_databases: caches.iter().any(|it| it.has_other_databases),
             free_bytes: free_bytes.saturating_mul(caches.len() as u64),
             counts_buffers: caches.iter().any(|it| it.counts_buffers),
-            replies_max: caches
-                .iter()
-                .map(|it| it.replies_max)
-                .fold(u64::MAX, u64::min),
+            page_bytes: caches.iter().map(|it| it.page_bytes).sum(),
         });
         let sample = servers.iter().flat_map(|it| it.sample.clone()).collect();
         let keys: Option<Vec<_>> = servers.into_iter().map(|it| it.first_keys).collect();

@@ -3,15 +3,16 @@
 const NO_USERS: u64 = 16_384;
 const REQUIRED: u64 = 32_768;
 
-/// The access that a server gives to a client without a token.
+/// Whether a server's clients need a token.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LoginPolicy {
     /// The server has no users, so every client has all rights.
     NoUsers,
-    /// The server has users, but accepts other clients while its cluster changes. A server that tells no policy counts as such a one.
+    /// The server has users, but also accepts clients without a token (`--tls-mode optional`).
+    /// A server that sends no policy counts as having this one.
     #[default]
     Optional,
-    /// The client has no rights.
+    /// Every client must log in.
     Required,
 }
 

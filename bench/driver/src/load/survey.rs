@@ -96,7 +96,7 @@ fn is_counter(value: &[u8]) -> bool {
     parse_number(value).and_then(counters::increments).is_some()
 }
 
-/// A very short value counts only if this run writes such ones.
+/// Whether the value has a benchmark's checksum. A value below [`PROVEN_BYTES_MIN`] passes only if this run writes values that short.
 fn has_checksum(spec: &Spec, key_hash: u64, value: &[u8]) -> bool {
     if value.len() < PROVEN_BYTES_MIN.min(spec.value_sizes().bytes_min()) {
         return false;

@@ -19,8 +19,8 @@ pub(super) struct MemoryDemand {
     pub(super) operations_in_flight: u64,
     /// The mean size of a key with its value.
     pub(super) record_bytes: f64,
-    /// The mean size of the values that the run reads without having written them. They may be longer than its own.
-    pub(super) stored_value_bytes: f64,
+    pub(super) value_bytes_min: usize,
+    pub(super) value_bytes_max: usize,
 }
 
 impl MemoryDemand {
@@ -32,9 +32,20 @@ impl MemoryDemand {
             .saturating_sub(self.reusable_keys)
             .max(overwrite);
         let buffered = u64::from(cache.counts_buffers) * self.operations_in_flight;
-        let memory = |count: u64, bytes: f64| count as f64 * (SIZE_FACTOR * bytes + OVERHEAD_BYTES);
-        let reply_bytes = self.record_bytes.max(self.stored_value_bytes);
-        memory(records, self.record_bytes) + memory(buffered, reply_bytes) > cache.free_bytes as f64
+        let bytes_each = SIZE_FACTOR * self.record_bytes + OVERHEAD_BYTES;
+        let bytes = records.saturating_add(buffered) as f64 * bytes_each;
+        // Each size class that the values reach may leave most of a page unused.
+        let unused_bytes =
+            self.further_size_classes().min(records as f64) * cache.page_bytes as f64;
+        bytes + unused_bytes > cache.free_bytes as f64
+    }
+
+    /// The number of memcached's size classes that the values reach, besides the first one.
+    fn further_size_classes(self) -> f64 {
+        let size = |value_bytes: usize| value_bytes as f64 + OVERHEAD_BYTES;
+        (size(self.value_bytes_max) / size(self.value_bytes_min))
+            .log(SIZE_FACTOR)
+            .ceil()
     }
 }
 

@@ -116,7 +116,7 @@ pub(crate) async fn run(config: Config) -> anyhow::Result<Measured> {
         let served = metrics::serve(listener, Arc::new(figures), None, access, VERSION, COMMIT);
         tokio::spawn(served);
     }
-    run.guard_full_redis().await?;
+    run.guard_evicting_redis().await?;
     if let Err(error) = run.connect().await {
         run.explain_trouble().await;
         return Err(error);
@@ -160,8 +160,6 @@ struct Run {
     user_records: UserRecords,
     /// The user has given up the store's records, by `--overwrite` or at the terminal.
     has_consent: bool,
-    /// The most keys that this client reads in one round of the survey.
-    survey_round_keys_max: u64,
     /// The client has abandoned its requests. Later failures follow from that.
     has_aborted: bool,
     /// The time at which an interrupted client abandons its unanswered requests.
@@ -198,7 +196,6 @@ impl Run {
             wrong_flag: None,
             user_records: UserRecords::default(),
             has_consent: config.overwrite == Overwrite::Always,
-            survey_round_keys_max: survey_rounds::ROUND_KEYS_MAX,
             has_aborted: false,
             abandon_at: None,
             lost_servers: HashSet::new(),

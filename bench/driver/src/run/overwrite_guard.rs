@@ -5,7 +5,8 @@ use std::io::{self, IsTerminal, Write};
 use std::thread;
 
 use anyhow::{Context, bail};
-use batchkv_targets::CacheUsage;
+use batchkv_targets::{CacheUsage, Contents};
+use batchkv_workload::Spec;
 use nix::unistd::{getpgrp, tcgetpgrp};
 use tokio::sync::oneshot;
 
@@ -22,7 +23,9 @@ const OVERWRITE_CURE: &str = "An unused --key-prefix, such as bench:, gives the 
 const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records, --in-flight and --batch-size. \
                              With --overwrite, the run may destroy these records.";
 const FULL_CURE: &str = "The store is over three quarters full, so even reads may make it evict. Use an empty or larger store. \
-                         With --overwrite, the run may destroy these records.";
+                         With --overwrite, the run may evict these records, and replace the values at its own keys.";
+const SAME_KEYS_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own. \
+                              With --overwrite, the run may evict these records, and replace the values at its own keys.";
 
 /// The run has ended before its first write, because of this finding.
 #[derive(Debug, thiserror::Error)]
@@ -40,33 +43,20 @@ impl OverwriteRefused {
 }
 
 impl Run {
-    /// A full Redis evicts records to make space for the workers' connections and the survey's replies.
-    /// So this check runs before both, and judges a small sample of the records.
+    /// Redis evicts records to make space for connections and replies.
+    /// So this check runs before the workers connect and before the survey, and judges a small sample of the records.
     ///
     /// # Errors
     /// When the run must not connect its workers.
-    pub(super) async fn guard_full_redis(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn guard_evicting_redis(&mut self) -> anyhow::Result<()> {
         let is_running_store = self.config.has_targets() && self.config.started_store.is_none();
         if !is_running_store || self.has_consent {
             return Ok(());
         }
-        let contents = self.contents().await;
-        let Some(cache) = contents
-            .cache
-            .filter(|it| it.evicts_for_reads() && it.records > 0)
-        else {
-            return Ok(());
-        };
-        let sample = contents.sample;
-        let is_ours = |record| is_sample_of_benchmark(&self.config.spec, record);
-        if !cache.has_other_databases && !sample.is_empty() && sample.iter().all(is_ours) {
-            return Ok(());
+        match refusal_of_reads(&self.config.spec, &self.contents().await) {
+            Some(refusal) => self.ask_for_consent(refusal).await,
+            None => Ok(()),
         }
-        self.ask_for_consent(OverwriteRefused {
-            finding: eviction_finding(cache.records),
-            cure: FULL_CURE,
-        })
-        .await
     }
 
     /// # Errors
@@ -141,12 +131,14 @@ impl Run {
             reusable_keys: self.sum_over_clients(self.user_records.reusable).await?,
             operations_in_flight: operations_in_flight(&self.config),
             record_bytes: self.config.spec.record_bytes(),
-            stored_value_bytes: survey.map_or(0.0, |it| it.stored_value_bytes),
+            value_bytes_min: self.config.spec.value_sizes().bytes_min(),
+            value_bytes_max: self.config.spec.value_sizes().bytes_max(),
         };
         let cache = survey.and_then(|it| it.cache);
         let cache = cache.filter(|it| it.records > 0 && demand.may_overfill(*it));
         let mut others = self.other_records(cache).await;
         if others.is_some() {
+            // They may be the records of an earlier run that had more keys.
             if let Some(first) = survey.and_then(|it| it.first_unread) {
                 self.survey_further_records(first).await;
             }
@@ -221,6 +213,35 @@ impl Run {
             None => Ok(String::new()),
         }
     }
+}
+
+/// Reads endanger the user's records if the store is full, or if they may return the user's values, whose lengths are unknown.
+fn refusal_of_reads(spec: &Spec, contents: &Contents) -> Option<OverwriteRefused> {
+    let cache = contents
+        .cache
+        .filter(|it| it.counts_buffers && it.records > 0)?;
+    let eviction = eviction_finding(cache.records);
+    let mut of_user = contents
+        .sample
+        .iter()
+        .filter(|record| !is_sample_of_benchmark(spec, record))
+        .peekable();
+    let may_hold_user_records =
+        of_user.peek().is_some() || contents.sample.is_empty() || cache.has_other_databases;
+    if cache.free_bytes == 0 && may_hold_user_records {
+        return Some(OverwriteRefused {
+            finding: eviction,
+            cure: FULL_CURE,
+        });
+    }
+    let record = of_user.find(|record| spec.keys().has_record_form(record.key.as_bytes()))?;
+    let key = escaped(record.key.as_bytes());
+    Some(OverwriteRefused {
+        finding: format!(
+            "the key '{key}' has the form of the run's keys, and holds a value that no benchmark wrote. Also, {eviction}"
+        ),
+        cure: SAME_KEYS_CURE,
+    })
 }
 
 fn eviction_finding(records: u64) -> String {

@@ -17,9 +17,7 @@ use crate::load::survey::overwrites_records;
 /// The keys that each client reads in the first round. The survey ends after a round with a finding, so a refusal is quick.
 const ROUND_KEYS_MIN: u64 = 1 << 16;
 /// Each round doubles up to this size, since the workers hold a list of its keys.
-pub(super) const ROUND_KEYS_MAX: u64 = 1 << 21;
-/// A cache may need smaller rounds, but each round takes a round trip. With fewer keys than these, a survey would take too long.
-const CACHE_ROUND_KEYS_MIN: u64 = 64;
+const ROUND_KEYS_MAX: u64 = 1 << 21;
 /// The least number of keys in which the survey looks for further records of earlier runs.
 const FURTHER_KEYS_MIN: u64 = 1 << 10;
 /// The read-ahead stops at this multiple of the expected inserts, or of their expected time, whichever comes first.
@@ -34,8 +32,6 @@ pub(super) struct SurveyResult {
     pub(super) cache: Option<CacheUsage>,
     /// An upper bound on the number of keys that all clients write.
     pub(super) written_keys: u64,
-    /// The mean size of the values that the run reads without having written them, or 0.
-    pub(super) stored_value_bytes: f64,
     /// The first record that this client has not read. `None` if the run's database is empty.
     pub(super) first_unread: Option<u64>,
 }
@@ -50,31 +46,29 @@ impl Run {
     /// Leaves its findings in `user_records`. `None` if the run has a new store to itself.
     pub(super) async fn survey(&mut self) -> Option<SurveyResult> {
         let contents = self.contents_unless_new().await?;
-        let stored_value_bytes = if self.config.load {
-            0.0
-        } else {
-            contents.value_bytes_mean()
-        };
         let spec = self.config.spec.clone();
         let records = if overwrites_records(&self.config) {
             spec.records()
         } else {
             0
         };
+        // A run that only reads can fill an evicting Redis with copies of one long value of the user.
+        let evicts_for_replies = contents.cache.is_some_and(|it| it.counts_buffers);
+        let surveyed = if evicts_for_replies {
+            spec.records()
+        } else {
+            records
+        };
         let clients = u64::from(self.config.position.clients);
-        if let Some(cache) = contents.cache {
-            self.survey_round_keys_max =
-                (cache.replies_max / clients).clamp(CACHE_ROUND_KEYS_MIN, ROUND_KEYS_MAX);
-        }
         let own_inserts: f64 = self.insert_phases().iter().map(|it| it.inserts_max).sum();
         let mut inserts = (own_inserts as u64).saturating_mul(clients);
         let mut first_unread = None;
-        let has_writes = records + spec.counters() > 0 || inserts > 0;
+        let has_keys = surveyed + spec.counters() > 0 || inserts > 0;
         if contents.first_keys.is_none_or(|keys| !keys.is_empty()) {
-            if has_writes {
+            if has_keys {
                 self.progress.begin(Activity::Survey, Instant::now());
             }
-            first_unread = Some(self.read_in_rounds(0..records, None).await);
+            first_unread = Some(self.read_in_rounds(0..surveyed, None).await);
             let counters = FIRST_RECORD..FIRST_RECORD + spec.counters();
             self.read_in_rounds(counters, None).await;
             if inserts > 0 {
@@ -90,7 +84,6 @@ impl Run {
         Some(SurveyResult {
             cache: contents.cache,
             written_keys: inserts.saturating_add(records + spec.counters()),
-            stored_value_bytes,
             first_unread,
         })
     }
@@ -104,7 +97,7 @@ impl Run {
             .await;
     }
 
-    /// Doubles the surveyed part of `records`, which ends at `first`, until a step finds no value of an earlier run.
+    /// Reads `records` from `first` on, in steps that double. It stops after a step without a value of an earlier run.
     async fn read_while_found(&mut self, records: Range<u64>, mut first: u64) {
         let clients = u64::from(self.config.position.clients);
         loop {
@@ -197,12 +190,11 @@ impl Run {
             && !self.is_ending()
             && time_limit.is_none_or(|limit| began.elapsed() < limit)
         {
-            round_keys = round_keys.min(self.survey_round_keys_max);
             let end = records.end.min(first + clients * round_keys);
             self.command(Command::Survey { first, end });
             self.all_done(None).await;
             first = end;
-            round_keys *= 2;
+            round_keys = ROUND_KEYS_MAX.min(2 * round_keys);
         }
         first
     }

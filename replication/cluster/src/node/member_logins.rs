@@ -1,4 +1,4 @@
-//! Keeps a server without users and a server that requires logins out of the same cluster. Of the two, the later one does not start.
+//! Keeps a server without users and a server that requires logins out of the same cluster. The one that asks the other is refused.
 
 use batchkv_protocol::{JoinAnswer, LoginPolicy};
 use batchkv_security::AccessControl;

@@ -47,6 +47,7 @@ const META_GET: &str = "mg";
 const STATS: &str = "stats";
 const STATS_SETTINGS: &str = "stats settings";
 const STATS_SLABS: &str = "stats slabs";
+const SLAB_PAGE_BYTES: u64 = 1 << 20;
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
@@ -238,17 +239,18 @@ impl StoreProtocol for Memcached {
         let mut told = ask_statistics(store, STATS).await?;
         let settings = ask_statistics(store, STATS_SETTINGS).await?;
         // A slab page keeps its size class after its records are gone, so a memcached with few records may still be full.
-        // Other stores with this protocol have no slabs, and may not survive the question.
-        if settings.contains_key("growth_factor") {
+        // Only a store with slabs has a `growth_factor`. Other stores with this protocol may not survive the question.
+        let has_slabs = settings.contains_key("growth_factor");
+        if has_slabs {
             told.extend(ask_statistics(store, STATS_SLABS).await?);
         }
         let number = |name: &str| told.get(name)?.parse::<u64>().ok();
         let usage = || {
-            Some(CacheUsage::new(
-                number("curr_items")?,
-                number("total_malloced").or(number("bytes"))?,
-                number("limit_maxbytes")?,
-            ))
+            let used_bytes = number("total_malloced").or(number("bytes"))?;
+            Some(CacheUsage {
+                page_bytes: u64::from(has_slabs) * SLAB_PAGE_BYTES,
+                ..CacheUsage::new(number("curr_items")?, used_bytes, number("limit_maxbytes")?)
+            })
         };
         let does_evict = settings.get("evictions").is_none_or(|it| it != "off");
         Ok(Contents {

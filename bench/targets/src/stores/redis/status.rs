@@ -41,7 +41,7 @@ const MICROS_PER_SEC: u64 = 1_000_000;
 /// An empty store may answer `SCAN` with a page for each of its partitions.
 const PAGES_MAX: usize = 256;
 const SAMPLE_RECORDS_MAX: usize = 100;
-/// Each record of a sample takes a round trip. A distant store gets a smaller sample, so that the whole question does not time out.
+/// Each record of a sample takes a round trip. A distant store gets a smaller sample, so that [`contents`] does not time out.
 const SAMPLE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The number of replicas that are connected to a primary; `None` if the store does not tell it.
@@ -61,7 +61,7 @@ pub(super) async fn contents(store: &mut StoreStream, database: u32) -> Result<C
     let cache = cache_usage(&info, database);
     let first_keys = first_keys(store).await?;
     let sample = match (cache, &first_keys) {
-        (Some(cache), Some(keys)) if cache.counts_buffers => sample(store, keys).await?,
+        (Some(cache), Some(keys)) if cache.counts_buffers => sample(store, keys).await,
         _ => Vec::new(),
     };
     Ok(Contents {
@@ -87,19 +87,10 @@ fn cache_usage(info: &BTreeMap<&str, &str>, database: u32) -> Option<CacheUsage>
     };
     let records = info.values().filter_map(keys).sum();
     let own_records = info.get(format!("db{database}").as_str()).and_then(keys);
-    let used_bytes = number("used_memory")?;
-    let counts_buffers = !info.contains_key("batchkv_version");
-    // Below half of the limit, there is space for a copy of every record. Above it, a quarter of the records fits into the last quarter.
-    let replies_max = if counts_buffers && used_bytes > max_bytes / 2 {
-        records / 4
-    } else {
-        u64::MAX
-    };
     Some(CacheUsage {
         has_other_databases: records > own_records.unwrap_or(0),
-        counts_buffers,
-        replies_max,
-        ..CacheUsage::new(records, used_bytes, max_bytes)
+        counts_buffers: !info.contains_key("batchkv_version"),
+        ..CacheUsage::new(records, number("used_memory")?, max_bytes)
     })
 }
 
@@ -123,7 +114,7 @@ async fn first_keys(store: &mut StoreStream) -> Result<Option<Vec<String>>, Faul
 }
 
 /// Reads one value at a time, so that the replies take little of the store's memory.
-async fn sample(store: &mut StoreStream, keys: &[String]) -> Result<Vec<SampledRecord>, Fault> {
+async fn sample(store: &mut StoreStream, keys: &[String]) -> Vec<SampledRecord> {
     let last_byte = (VALUE_BYTES_MAX - 1).to_string();
     let mut records = Vec::new();
     let began = Instant::now();
@@ -131,16 +122,21 @@ async fn sample(store: &mut StoreStream, keys: &[String]) -> Result<Vec<SampledR
         if began.elapsed() > SAMPLE_TIME_MAX {
             break;
         }
-        let value = ask_bytes(store, &["GETRANGE", key, "0", &last_byte]).await?;
-        // A record that has expired or was evicted since the listing reads as empty.
-        if value.as_ref().is_none_or(|bytes| !bytes.is_empty()) {
+        let value = ask_bytes(store, &["GETRANGE", key, "0", &last_byte]).await;
+        // A failed read must not hide that the store evicts, so it only makes this record unreadable.
+        let value = value.unwrap_or_default();
+        // A record that has expired or was evicted since the listing reads as empty. So does a key that the listing has changed
+        // because it is not UTF-8, but that record still exists.
+        let is_gone =
+            value.as_ref().is_some_and(Vec::is_empty) && !key.contains(char::REPLACEMENT_CHARACTER);
+        if !is_gone {
             records.push(SampledRecord {
                 key: key.clone(),
                 value: value.unwrap_or_default(),
             });
         }
     }
-    Ok(records)
+    records
 }
 
 /// The names and values in a reply to `INFO`.

@@ -131,7 +131,8 @@ impl Joiner {
         let names = others.map(|it| &it.arrival.address).chain(&self.seeds);
         let (names, request) = (names.cloned().collect(), self.return_request());
         let mut survey = Survey::new((cluster, server));
-        // Only servers with TLS can have users. They wait for all answers, because any member's users may conflict with theirs.
+        // A server with TLS waits for every member, because any of them may refuse its login policy.
+        // Without TLS there are no users, so the first answer that knows the server's membership is enough.
         let until: fn(&Survey) -> bool = if self.access.certificate_end().is_some() {
             |_| false
         } else {
