@@ -344,7 +344,8 @@ def test_a_run_that_only_reads_finds_one_long_value_among_many_records_of_redis(
         filling = "SETRANGE 0 1000000 v\r\n" + "".join(f"SET session:{number} mine\r\n" for number in range(50000))
         subprocess.run([*redis, "--pipe"], input=filling, text=True, check=True)
         reads = ("--no-load", "--no-verify", "--workload", "C", "--tasks", "8", "--batch-size", "512", "--operations", "100000")
-        assert "key '0'" in refusal("--target", f"redis://{address}", *reads)
+        said = refusal("--target", f"redis://{address}", *reads)
+        assert "key '0'" in said and "evict" in said and "replaces" not in said
         assert subprocess.check_output([*redis, "DBSIZE"]) == b"50001\n"
 
 

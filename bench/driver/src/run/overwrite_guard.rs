@@ -20,6 +20,8 @@ use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
 const OVERWRITE_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite replaces these values.";
+const READ_CURE: &str = "The run only reads these values, but Redis evicts records to make space for long replies. \
+                         Use an empty store, or accept that risk with --overwrite.";
 const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records, --in-flight and --batch-size. \
                              With --overwrite, the run may destroy these records.";
 const FULL_CURE: &str = "The store is over three quarters full, so even reads may make it evict. Use an empty or larger store. \
@@ -112,8 +114,10 @@ impl Run {
             .records_at_risk_of_eviction(survey)
             .await
             .map(eviction_finding);
+        let only_reads = survey.is_some_and(|it| it.written_keys == 0);
         let (finding, cure) = match (overwrite, eviction) {
             (None, None) => return None,
+            (Some(overwrite), None) if only_reads => (overwrite, READ_CURE),
             (Some(overwrite), None) => (overwrite, OVERWRITE_CURE),
             (None, Some(eviction)) => (eviction, EVICTION_CURE),
             (Some(overwrite), Some(eviction)) => {
