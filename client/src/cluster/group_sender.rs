@@ -10,7 +10,7 @@
 //! 2. A group has its deadline from the moment that it could be sent first: as long as it waits behind other groups that the
 //!    cluster answers, the deadline moves.
 //! 3. A leader that has lost its partition, and does not say so, loses its connection: then its groups go to the next leader.
-//! 4. A group with a withdrawn batch ends as it would at its deadline.
+//! 4. If a caller withdraws its batch, the group is not resent. If the group was already sent, its outcome is unknown.
 
 pub(super) mod request;
 

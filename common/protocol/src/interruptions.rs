@@ -15,7 +15,7 @@ pub const DEPARTURE_TEXT: &str = "the client has closed its connection, and this
 pub const DEPARTURE_CHECK_TIME: Duration = Duration::from_millis(20);
 /// After an interruption, the close of a departed client arrives and is noticed within this time.
 pub const CLOSE_ARRIVAL_TIME: Duration = Duration::from_millis(100);
-/// A longer gap between two heartbeats means that the process stood still. It lasts three heartbeats.
+/// A longer gap between two heartbeats means that the process stood still. This limit is three heartbeat intervals.
 pub const STANDSTILL_MIN: Duration = Duration::from_millis(300);
 /// The kernel queues connections and requests during a standstill. The server has read them within this time afterwards.
 const BACKLOG_TIME: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! What a connection's peer has logged in with. A reload of the users decides by it whether the connection may stay.
+//! A connection's token and rights. A reload of the users closes the connection if the token has lost any of these rights.
 
 use crate::rights::Rights;
 

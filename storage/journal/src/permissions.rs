@@ -42,7 +42,7 @@ pub(crate) fn make_store_private(directory: &Path) -> io::Result<()> {
         return result;
     }
     match make_private(directory, mode) {
-        // A container's volume often belongs to root. Its mode then shows only the names of the files.
+        // We cannot change the mode of a container's volume that root owns. Others can then list the files, but not read them.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => result,
         last => result.and(last),
     }

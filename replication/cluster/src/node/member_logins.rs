@@ -1,4 +1,4 @@
-//! Keeps a server without users and a server that requires logins out of the same cluster. The one that asks the other is refused.
+//! Keeps a server without users and a server that requires logins out of the same cluster. The server that joins or restarts is refused.
 
 use batchkv_protocol::{JoinAnswer, LoginPolicy};
 use batchkv_security::AccessControl;
