@@ -7,12 +7,12 @@ import select
 import socket
 import socketserver
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 
 @contextmanager
-def load_balancer(hosts: list[str]) -> Iterator[str]:
+def load_balancer(hosts: list[str], hangs_up_at: Callable[[bytes], bool] = lambda _: False) -> Iterator[str]:
     rotation = itertools.cycle(hosts)
 
     class Relay(socketserver.BaseRequestHandler):
@@ -23,7 +23,7 @@ def load_balancer(hosts: list[str]) -> Iterator[str]:
                 while True:
                     for ready in select.select(list(other), [], [])[0]:
                         data = ready.recv(1 << 16)
-                        if not data:
+                        if not data or hangs_up_at(data):
                             return
                         other[ready].sendall(data)
 

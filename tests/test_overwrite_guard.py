@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from load_balancer import load_balancer
 from logged_servers import LONE_MEMBER, Servers, wait_until
 from support import CHECKOUT, PROGRAMS, RUN_SECS_MAX, Launcher, run
 from test_target_refusals import MEMCACHED, REDIS, store
@@ -335,6 +336,7 @@ def test_a_redis_below_three_quarters_loses_nothing_to_reads_of_long_values(tmp_
         assert subprocess.check_output([*redis, "DBSIZE"]) == b"10000\n"
         for other_keys in (("--key-prefix", "b:"), ("--keys", "user")):
             assert refusal(*words, *other_keys) == ""
+        assert subprocess.check_output([*redis, "EXISTS", *map(str, range(10000))]) == b"10000\n"
 
 
 @pytest.mark.full
@@ -344,8 +346,11 @@ def test_a_run_that_only_reads_finds_one_long_value_among_many_records_of_redis(
         filling = "SETRANGE 0 1000000 v\r\n" + "".join(f"SET session:{number} mine\r\n" for number in range(50000))
         subprocess.run([*redis, "--pipe"], input=filling, text=True, check=True)
         reads = ("--no-load", "--no-verify", "--workload", "C", "--tasks", "8", "--batch-size", "512", "--operations", "100000")
-        said = refusal("--target", f"redis://{address}", *reads)
-        assert "key '0'" in said and "evict" in said and "replaces" not in said
+        # Without SCAN, the sample cannot find the value before the survey does.
+        subprocess.run([*redis, "ACL", "SETUSER", "default", "-scan"], check=True)
+        for workload in ("C", "D"):
+            said = refusal("--target", f"redis://{address}", *reads, "--workload", workload)
+            assert "key '0'" in said and "only reads" in said
         assert subprocess.check_output([*redis, "DBSIZE"]) == b"50001\n"
 
 
@@ -357,6 +362,58 @@ def test_values_of_many_sizes_need_a_page_of_memcached_for_each(tmp_path: Path) 
         words = ("--target", f"memcached://{address}", "--records", "1000")
         assert ONE_AT_RISK in refusal(*words, "--value-bytes", "16..20000")
         assert refusal(*words, "--value-bytes", "9000..11000") == ""
+
+
+@pytest.mark.full
+def test_a_repeated_run_uses_the_pages_that_memcached_has_given_its_sizes(tmp_path: Path) -> None:
+    with store(f"{MEMCACHED} -m 64", tmp_path) as address, socket.create_connection(tuple(address.split(":")), RUN_SECS_MAX) as connection:
+        connection.sendall(b"set session 0 0 4\r\nmine\r\n")
+        assert connection.recv(100) == b"STORED\r\n"
+        for _ in range(3):
+            assert refusal("--target", f"memcached://{address}", "--records", "1000", "--value-bytes", "16..20000") == ""
+        connection.sendall(b"touch session 0\r\n")
+        assert connection.recv(100) == b"TOUCHED\r\n"
+
+
+def test_inserts_without_a_load_recognise_the_loaded_records(servers: Servers) -> None:
+    server = servers.start(*CACHE)
+    words = ("--hosts", server.host, "--records", "3000", "--value-bytes", "1000")
+    inserts = (*words, "--no-load", "--no-verify", "--workload", "D", "--operations", "300000")
+    for command in (words, inserts):
+        assert refusal(*command) == ""
+    server.ask("SET", "session", "mine")
+    said = refusal(*inserts)
+    assert ONE_AT_RISK in said and "--operations" in said
+    assert refusal(*inserts, "--operations", "1000") == ""
+
+
+@pytest.mark.full
+def test_a_redis_that_denies_info_counts_as_a_full_cache(tmp_path: Path) -> None:
+    with store(f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", tmp_path) as address:
+        redis = ("redis-cli", "-u", f"redis://{address}")
+        subprocess.run([*redis, "ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-@dangerous"], check=True)
+        words = ("--target", f"redis://app:secret@{address}")
+        for _ in range(2):
+            assert refusal(*words) == ""
+        subprocess.run([*redis, "SET", "session", "mine"], check=True)
+        said = refusal(*words, *OVERFILLING)
+        assert EVICTION in said and "+info" in said
+        subprocess.run([*redis, "ACL", "SETUSER", "app", "+info"], check=True)
+        assert refusal(*words) == ""
+        assert subprocess.check_output([*redis, "GET", "session"]) == b"mine\n"
+
+
+@pytest.mark.full
+def test_a_failed_question_does_not_turn_the_eviction_guard_off(tmp_path: Path) -> None:
+    with store(f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", tmp_path) as address:
+        subprocess.run(["redis-cli", "-u", f"redis://{address}", "SET", "session", "mine"], check=True)
+        with load_balancer([address], hangs_up_at=lambda data: b"SCAN" in data) as proxy:
+            assert ONE_AT_RISK in refusal("--target", f"redis://{proxy}", *OVERFILLING)
+            assert refusal("--target", f"redis://{proxy}") == ""
+    with store(MEMCACHED, tmp_path) as address, load_balancer([address], hangs_up_at=lambda data: b"stats slabs" in data) as proxy:
+        words = ("--target", f"memcached://{proxy}")
+        assert "did not tell how full it is" in run("batchkv-client", *SHORT, *words, code=1)
+        assert refusal(*words, "--overwrite") == ""
 
 
 @pytest.mark.full
@@ -414,6 +471,8 @@ def test_the_replies_in_flight_count_against_the_memory_of_redis(tmp_path: Path)
         assert refusal(*words, "--in-flight", "16") == ""
         for only_reads in ((), ("--no-load", "--workload", "C")):
             assert ONE_AT_RISK in refusal(*words, "--tasks", "8", *only_reads)
+        # A run that expects short values still gets the earlier run's long ones.
+        assert ONE_AT_RISK in refusal(*words, "--tasks", "8", "--no-load", "--no-verify", "--workload", "C", "--value-bytes", "128")
         assert ONE_AT_RISK in refusal(*words, "--tasks", "8", "--operations", "10", "--warmup-secs", "1")
         assert ONE_AT_RISK in refusal(*words, "--tasks", "8", "--in-flight", "16", "--records", "150")
         # Without a flag for the load, a calibration sends full batches.

@@ -1,7 +1,27 @@
 //! What a store holds before a run. The client asks for that to protect the user's records.
 
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::store::Fault;
+
 /// A store is asked for this many keys. The tests of its contract leave far fewer.
 pub(crate) const FIRST_KEYS: usize = 500;
+/// Timeout for a server's statistics, first keys and sample together.
+pub(crate) const CONTENTS_TIME_MAX: Duration = Duration::from_secs(5);
+/// Timeout for listing the first keys. It leaves time for the statistics and the sample.
+const LIST_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The keys, or `None` if the listing fails or is slow. The client then surveys the store, so that failure endangers no record.
+pub(crate) async fn keys_if_listed(
+    listing: impl Future<Output = Result<Option<Vec<String>>, Fault>>,
+) -> Option<Vec<String>> {
+    match timeout(LIST_TIME_MAX, listing).await {
+        Ok(Ok(keys)) => keys,
+        Ok(Err(_)) | Err(_) => None,
+    }
+}
 
 /// The contents of a server, or of all servers of a store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,6 +57,8 @@ pub struct CacheUsage {
     pub counts_buffers: bool,
     /// The memory that it allocates at once for a size class of records, or 0 if it has no such classes.
     pub page_bytes: u64,
+    /// Whether the store denies this user its statistics. It then counts as a full cache, because it may be one.
+    pub is_assumed: bool,
 }
 
 impl CacheUsage {
@@ -51,6 +73,7 @@ impl CacheUsage {
             free_bytes: safe_bytes.saturating_sub(used_bytes),
             counts_buffers: false,
             page_bytes: 0,
+            is_assumed: false,
         }
     }
 }
@@ -67,6 +90,7 @@ impl Contents {
             free_bytes: free_bytes.saturating_mul(caches.len() as u64),
             counts_buffers: caches.iter().any(|it| it.counts_buffers),
             page_bytes: caches.iter().map(|it| it.page_bytes).sum(),
+            is_assumed: caches.iter().any(|it| it.is_assumed),
         });
         let sample = servers.iter().flat_map(|it| it.sample.clone()).collect();
         let keys: Option<Vec<_>> = servers.into_iter().map(|it| it.first_keys).collect();

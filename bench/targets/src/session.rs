@@ -10,7 +10,7 @@ use batchkv_protocol::{Control, Counters, DetailedStatus, FullStatus, PartitionM
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::access::{FAILOVER_TIME, REOPEN_PAUSE, StoreAccess};
-use crate::contents::Contents;
+use crate::contents::{CONTENTS_TIME_MAX, Contents};
 use crate::pipe::DriverLink;
 use crate::relay::{LastRefusal, Pause, Relay, StoreConnection};
 use crate::store::{Fault, Removed, StoreProtocol, StoreStatus};
@@ -100,9 +100,12 @@ pub(crate) async fn contents<P: StoreProtocol>(
 ) -> Result<Contents, Fault> {
     let mut servers = Vec::new();
     for mut server in target.access.open_or_search::<P>().await? {
-        let host = server.stream.host.clone();
         let question = server.protocol.contents(&mut server.stream);
-        servers.push(target.access.in_time::<P, _>(&host, question).await?);
+        let Ok(answer) = timeout(CONTENTS_TIME_MAX, question).await else {
+            let secs = CONTENTS_TIME_MAX.as_secs();
+            return Err(Fault::new(format!("no answer within {secs} s")));
+        };
+        servers.push(answer?);
     }
     Ok(Contents::of_servers(servers))
 }

@@ -120,10 +120,12 @@ impl Target {
         self.state.access.options.has_joining_option()
     }
 
-    /// What the store's servers hold. Nothing is known of a store that fails at the question.
-    pub async fn contents(&self) -> Contents {
-        let asked = (self.address.kind.contents)(Arc::clone(&self.state));
-        asked.await.unwrap_or_default()
+    /// What the store's servers hold.
+    ///
+    /// # Errors
+    /// When a server takes no connection, or does not send its statistics in time.
+    pub async fn contents(&self) -> Result<Contents, Fault> {
+        (self.address.kind.contents)(Arc::clone(&self.state)).await
     }
 
     /// Tries the rules of docs/your-store.md that the occasion asks for. `id` makes the cases' keys unique.

@@ -25,6 +25,30 @@ pub(crate) struct UserRecords {
     pub(crate) of_benchmark: u64,
     /// The earlier records whose length is between this run's mean and maximum. Overwriting them needs no new memory.
     pub(crate) reusable: u64,
+    pub(crate) earlier_lengths: ValueLengths,
+}
+
+/// The shortest and the longest of some values. Without any value, the minimum exceeds the maximum.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ValueLengths {
+    pub(crate) bytes_min: u64,
+    pub(crate) bytes_max: u64,
+}
+
+impl Default for ValueLengths {
+    fn default() -> Self {
+        Self {
+            bytes_min: u64::MAX,
+            bytes_max: 0,
+        }
+    }
+}
+
+impl ValueLengths {
+    fn include(&mut self, bytes_min: u64, bytes_max: u64) {
+        self.bytes_min = self.bytes_min.min(bytes_min);
+        self.bytes_max = self.bytes_max.max(bytes_max);
+    }
 }
 
 impl UserRecords {
@@ -43,6 +67,8 @@ impl UserRecords {
             value.len() as f64 >= sizes.bytes_mean() && value.len() <= sizes.bytes_max();
         self.of_benchmark += 1;
         self.reusable += u64::from(is_reusable);
+        let bytes = value.len() as u64;
+        self.earlier_lengths.include(bytes, bytes);
     }
 
     pub(super) fn add_unread(&mut self, record: u64, reason: impl FnOnce() -> String) {
@@ -54,6 +80,9 @@ impl UserRecords {
         self.count += other.count;
         self.of_benchmark += other.of_benchmark;
         self.reusable += other.reusable;
+        let lengths = other.earlier_lengths;
+        self.earlier_lengths
+            .include(lengths.bytes_min, lengths.bytes_max);
         self.read_failure = self.read_failure.take().or(other.read_failure);
         self.lowest = self.lowest.into_iter().chain(other.lowest).min();
     }

@@ -3,6 +3,7 @@
 use batchkv_targets::CacheUsage;
 
 use crate::command::config::Config;
+use crate::load::survey::ValueLengths;
 use crate::load::task_set::READ_BACK_MAX;
 
 /// A store needs more memory than the keys and values have. memcached rounds up by a quarter, and Redis adds up to 100 bytes.
@@ -19,8 +20,11 @@ pub(super) struct MemoryDemand {
     pub(super) operations_in_flight: u64,
     /// The mean size of a key with its value.
     pub(super) record_bytes: f64,
-    pub(super) value_bytes_min: usize,
-    pub(super) value_bytes_max: usize,
+    pub(super) own_lengths: ValueLengths,
+    /// The lengths of the values that earlier runs have left at the run's keys.
+    pub(super) earlier_lengths: ValueLengths,
+    /// Whether the run replaces the earlier values before it reads any.
+    pub(super) has_load: bool,
 }
 
 impl MemoryDemand {
@@ -32,21 +36,44 @@ impl MemoryDemand {
             .saturating_sub(self.reusable_keys)
             .max(overwrite);
         let buffered = u64::from(cache.counts_buffers) * self.operations_in_flight;
-        let bytes_each = SIZE_FACTOR * self.record_bytes + OVERHEAD_BYTES;
-        let bytes = records.saturating_add(buffered) as f64 * bytes_each;
+        let memory = |count: u64, bytes: f64| count as f64 * (SIZE_FACTOR * bytes + OVERHEAD_BYTES);
+        let bytes = memory(records, self.record_bytes) + memory(buffered, self.reply_bytes());
         // Each size class that the values reach may leave most of a page unused.
-        let unused_bytes =
-            self.further_size_classes().min(records as f64) * cache.page_bytes as f64;
+        let unused_bytes = self.new_size_classes().min(records as f64) * cache.page_bytes as f64;
         bytes + unused_bytes > cache.free_bytes as f64
     }
 
-    /// The number of memcached's size classes that the values reach, besides the first one.
-    fn further_size_classes(self) -> f64 {
-        let size = |value_bytes: usize| value_bytes as f64 + OVERHEAD_BYTES;
-        (size(self.value_bytes_max) / size(self.value_bytes_min))
-            .log(SIZE_FACTOR)
-            .ceil()
+    /// A run without a load may read longer values than it writes, and the longest one may be at the hottest key.
+    fn reply_bytes(self) -> f64 {
+        let earlier_bytes = self.earlier_lengths.bytes_max;
+        if !self.has_load && earlier_bytes > self.own_lengths.bytes_max {
+            self.record_bytes.max(earlier_bytes as f64)
+        } else {
+            self.record_bytes
+        }
     }
+
+    /// The size classes that an earlier run has reached have their pages already.
+    fn new_size_classes(self) -> f64 {
+        let overlap = ValueLengths {
+            bytes_min: self
+                .own_lengths
+                .bytes_min
+                .max(self.earlier_lengths.bytes_min),
+            bytes_max: self
+                .own_lengths
+                .bytes_max
+                .min(self.earlier_lengths.bytes_max),
+        };
+        further_size_classes(self.own_lengths) - further_size_classes(overlap)
+    }
+}
+
+/// The number of memcached's size classes that the values reach, besides the first one.
+fn further_size_classes(lengths: ValueLengths) -> f64 {
+    let size = |value_bytes: u64| value_bytes as f64 + OVERHEAD_BYTES;
+    let ratio = size(lengths.bytes_max) / size(lengths.bytes_min);
+    ratio.log(SIZE_FACTOR).ceil().max(0.0)
 }
 
 /// Estimates the most operations that all clients together have in flight, from the calibration to the end of the run.

@@ -15,7 +15,7 @@ use super::eviction_risk::{MemoryDemand, operations_in_flight};
 use super::survey_rounds::SurveyResult;
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
-use crate::load::survey::is_sample_of_benchmark;
+use crate::load::survey::{ValueLengths, is_sample_of_benchmark, overwrites_records};
 use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
@@ -23,11 +23,14 @@ const OVERWRITE_CURE: &str = "An unused --key-prefix, such as bench:, gives the 
 const READ_CURE: &str = "The run only reads these values, but Redis evicts records to make space for long replies. \
                          Use an empty store, or accept that risk with --overwrite.";
 const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records, --in-flight and --batch-size. \
+                             If the run inserts, limit it with --operations. \
                              With --overwrite, the run may destroy these records.";
 const FULL_CURE: &str = "The store is over three quarters full, so even reads may make it evict. Use an empty or larger store. \
-                         With --overwrite, the run may evict these records, and replace the values at its own keys.";
+                         With --overwrite, the run may destroy these records.";
+const ASSUMED_CURE: &str = "The client assumes that, because this user may not run INFO. Allow it with ACL SETUSER NAME +info, \
+                            or use an empty store. With --overwrite, the run may destroy these records.";
 const SAME_KEYS_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own. \
-                              With --overwrite, the run may evict these records, and replace the values at its own keys.";
+                              With --overwrite, the run may destroy these records.";
 
 /// The run has ended before its first write, because of this finding.
 #[derive(Debug, thiserror::Error)]
@@ -55,7 +58,7 @@ impl Run {
         if !is_running_store || self.has_consent {
             return Ok(());
         }
-        match refusal_of_reads(&self.config.spec, &self.contents().await) {
+        match refusal_of_reads(&self.config.spec, &self.contents().await?) {
             Some(refusal) => self.ask_for_consent(refusal).await,
             None => Ok(()),
         }
@@ -67,9 +70,9 @@ impl Run {
         let survey = if self.has_consent {
             None
         } else {
-            self.survey().await
+            self.survey().await?
         };
-        let refusal = self.refusal(survey).await;
+        let refusal = self.refusal(survey).await?;
         let Some(refusal) = refusal.filter(|_| !self.has_consent) else {
             return Ok(());
         };
@@ -107,63 +110,90 @@ impl Run {
 
     /// Reports both dangers, overwriting and eviction, because one consent covers both.
     /// All clients get the same verdict.
-    async fn refusal(&mut self, survey: Option<SurveyResult>) -> Option<OverwriteRefused> {
-        let overwrite = self.lowest_finding_of_clients().await;
-        let overwrite = overwrite.map(|record| self.finding(record));
-        let eviction = self
-            .records_at_risk_of_eviction(survey)
-            .await
-            .map(eviction_finding);
-        let only_reads = survey.is_some_and(|it| it.written_keys == 0);
+    async fn refusal(
+        &mut self,
+        survey: Option<SurveyResult>,
+    ) -> anyhow::Result<Option<OverwriteRefused>> {
+        let lowest = self.lowest_finding_of_clients().await;
+        let overwrite = lowest.map(|record| self.finding(record));
+        let at_risk = self.records_at_risk_of_eviction(survey).await?;
+        let eviction = at_risk.map(|records| eviction_finding("this run", records));
+        let only_reads = !overwrites_records(&self.config)
+            && lowest.is_some_and(|record| record < self.config.spec.records());
+        let is_assumed = survey
+            .and_then(|it| it.cache)
+            .is_some_and(|it| it.is_assumed);
+        let eviction_cure = if is_assumed {
+            ASSUMED_CURE
+        } else {
+            EVICTION_CURE
+        };
         let (finding, cure) = match (overwrite, eviction) {
-            (None, None) => return None,
+            (None, None) => return Ok(None),
             (Some(overwrite), None) if only_reads => (overwrite, READ_CURE),
             (Some(overwrite), None) => (overwrite, OVERWRITE_CURE),
-            (None, Some(eviction)) => (eviction, EVICTION_CURE),
+            (None, Some(eviction)) => (eviction, eviction_cure),
             (Some(overwrite), Some(eviction)) => {
-                (format!("{overwrite}. Also, {eviction}"), EVICTION_CURE)
+                (format!("{overwrite}. Also, {eviction}"), eviction_cure)
             }
         };
-        Some(OverwriteRefused { finding, cure })
+        Ok(Some(OverwriteRefused { finding, cure }))
     }
 
     /// Counts the records that no benchmark is known to have written, if there are any and the run may overfill their cache.
     /// Each client passes the same barriers, also one without a `survey`.
-    async fn records_at_risk_of_eviction(&mut self, survey: Option<SurveyResult>) -> Option<u64> {
-        let demand = MemoryDemand {
+    async fn records_at_risk_of_eviction(
+        &mut self,
+        survey: Option<SurveyResult>,
+    ) -> anyhow::Result<Option<u64>> {
+        let Some(demand) = self.memory_demand(survey).await else {
+            return Ok(None);
+        };
+        let cache = survey.and_then(|it| it.cache);
+        let cache = cache.filter(|it| it.records > 0 && demand.may_overfill(*it));
+        if self.other_records(cache).await?.is_none() {
+            return Ok(None);
+        }
+        // The unrecognised records may come from an earlier run with more keys.
+        if let Some(survey) = survey {
+            self.survey_further_records(survey).await;
+        }
+        self.other_records(cache).await
+    }
+
+    /// `None` if the run ends while the clients exchange their findings.
+    async fn memory_demand(&mut self, survey: Option<SurveyResult>) -> Option<MemoryDemand> {
+        let found = self.user_records.earlier_lengths;
+        Some(MemoryDemand {
             written_keys: survey.map_or(0, |it| it.written_keys),
             reusable_keys: self.sum_over_clients(self.user_records.reusable).await?,
             operations_in_flight: operations_in_flight(&self.config),
             record_bytes: self.config.spec.record_bytes(),
-            value_bytes_min: self.config.spec.value_sizes().bytes_min(),
-            value_bytes_max: self.config.spec.value_sizes().bytes_max(),
-        };
-        let cache = survey.and_then(|it| it.cache);
-        let cache = cache.filter(|it| it.records > 0 && demand.may_overfill(*it));
-        let mut others = self.other_records(cache).await;
-        if others.is_some() {
-            // They may be the records of an earlier run that had more keys.
-            if let Some(first) = survey.and_then(|it| it.first_unread) {
-                self.survey_further_records(first).await;
-            }
-            others = self.other_records(cache).await;
-        }
-        others
+            own_lengths: ValueLengths {
+                bytes_min: self.config.spec.value_sizes().bytes_min() as u64,
+                bytes_max: self.config.spec.value_sizes().bytes_max() as u64,
+            },
+            earlier_lengths: ValueLengths {
+                bytes_min: self.reduce_over_clients(found.bytes_min, u64::min).await?,
+                bytes_max: self.reduce_over_clients(found.bytes_max, u64::max).await?,
+            },
+            has_load: self.config.load,
+        })
     }
 
     /// The number of the cache's records that the clients have not recognised so far. `None` if there are none.
-    async fn other_records(&mut self, cache: Option<CacheUsage>) -> Option<u64> {
-        let of_benchmark = self
-            .sum_over_clients(self.user_records.of_benchmark)
-            .await?;
+    async fn other_records(&mut self, cache: Option<CacheUsage>) -> anyhow::Result<Option<u64>> {
+        let Some(of_benchmark) = self.sum_over_clients(self.user_records.of_benchmark).await else {
+            return Ok(None);
+        };
         // The survey's reads remove expired records, and its buffers make a full Redis evict. So the store counts its records again.
         let records = match cache {
-            Some(before) => self.contents().await.cache.unwrap_or(before).records,
+            Some(before) => self.contents().await?.cache.unwrap_or(before).records,
             None => 0,
         };
         let others = records.saturating_sub(of_benchmark);
-        let others = self.reduce_over_clients(others, u64::max).await?;
-        (others > 0).then_some(others)
+        let others = self.reduce_over_clients(others, u64::max).await;
+        Ok(others.filter(|others| *others > 0))
     }
 
     async fn sum_over_clients(&mut self, own: u64) -> Option<u64> {
@@ -224,7 +254,6 @@ fn refusal_of_reads(spec: &Spec, contents: &Contents) -> Option<OverwriteRefused
     let cache = contents
         .cache
         .filter(|it| it.counts_buffers && it.records > 0)?;
-    let eviction = eviction_finding(cache.records);
     let mut of_user = contents
         .sample
         .iter()
@@ -234,12 +263,17 @@ fn refusal_of_reads(spec: &Spec, contents: &Contents) -> Option<OverwriteRefused
         of_user.peek().is_some() || contents.sample.is_empty() || cache.has_other_databases;
     if cache.free_bytes == 0 && may_hold_user_records {
         return Some(OverwriteRefused {
-            finding: eviction,
-            cure: FULL_CURE,
+            finding: eviction_finding("this run", cache.records),
+            cure: if cache.is_assumed {
+                ASSUMED_CURE
+            } else {
+                FULL_CURE
+            },
         });
     }
     let record = of_user.find(|record| spec.keys().has_record_form(record.key.as_bytes()))?;
     let key = escaped(record.key.as_bytes());
+    let eviction = eviction_finding("replies with long values", cache.records);
     Some(OverwriteRefused {
         finding: format!(
             "the key '{key}' has the form of the run's keys, and holds a value that no benchmark wrote. Also, {eviction}"
@@ -248,9 +282,9 @@ fn refusal_of_reads(spec: &Spec, contents: &Contents) -> Option<OverwriteRefused
     })
 }
 
-fn eviction_finding(records: u64) -> String {
+fn eviction_finding(cause: &str, records: u64) -> String {
     format!(
-        "the store evicts records when it is full, and this run may fill it, which puts up to {} of its records at risk",
+        "the store evicts records when it is full, and {cause} may fill it, which puts up to {} of its records at risk",
         grouped(records)
     )
 }

@@ -5,6 +5,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
+use anyhow::bail;
 use batchkv_targets::{CacheUsage, Contents};
 use batchkv_workload::Kind;
 use batchkv_workload::counters::{COUNTERS_MAX, FIRST_RECORD};
@@ -32,8 +33,10 @@ pub(super) struct SurveyResult {
     pub(super) cache: Option<CacheUsage>,
     /// An upper bound on the number of keys that all clients write.
     pub(super) written_keys: u64,
-    /// The first record that this client has not read. `None` if the run's database is empty.
+    /// The record after the last one that this client has read. `None` if the run's database is empty.
     pub(super) first_unread: Option<u64>,
+    /// The number of records from 0 on that the survey has skipped, because the run inserts but overwrites none of them.
+    pub(super) skipped_records: u64,
 }
 
 /// The bounds of one client's read-ahead for a phase of the run. They include the margin.
@@ -44,8 +47,10 @@ struct InsertPhase {
 
 impl Run {
     /// Leaves its findings in `user_records`. `None` if the run has a new store to itself.
-    pub(super) async fn survey(&mut self) -> Option<SurveyResult> {
-        let contents = self.contents_unless_new().await?;
+    pub(super) async fn survey(&mut self) -> anyhow::Result<Option<SurveyResult>> {
+        let Some(contents) = self.contents_unless_new().await? else {
+            return Ok(None);
+        };
         let spec = self.config.spec.clone();
         let records = if overwrites_records(&self.config) {
             spec.records()
@@ -63,6 +68,7 @@ impl Run {
         let own_inserts: f64 = self.insert_phases().iter().map(|it| it.inserts_max).sum();
         let mut inserts = (own_inserts as u64).saturating_mul(clients);
         let mut first_unread = None;
+        let mut skipped_records = 0;
         let has_keys = surveyed + spec.counters() > 0 || inserts > 0;
         if contents.first_keys.is_none_or(|keys| !keys.is_empty()) {
             if has_keys {
@@ -74,6 +80,7 @@ impl Run {
             if inserts > 0 {
                 let end = self.read_ahead_of_inserts().await;
                 first_unread = Some(end);
+                skipped_records = spec.records() - surveyed;
                 // A user who agrees to overwrite the finding has given up the other keys, too.
                 if self.user_records.count == 0 {
                     self.broadcast(Command::LimitInserts(end));
@@ -81,16 +88,21 @@ impl Run {
                 }
             }
         }
-        Some(SurveyResult {
+        Ok(Some(SurveyResult {
             cache: contents.cache,
             written_keys: inserts.saturating_add(records + spec.counters()),
             first_unread,
-        })
+            skipped_records,
+        }))
     }
 
-    /// Counts the records and counters of earlier runs that had more keys than this one.
-    pub(super) async fn survey_further_records(&mut self, first_unread: u64) {
+    /// Counts the records and counters of earlier runs that are not at the keys that this run writes.
+    pub(super) async fn survey_further_records(&mut self, survey: SurveyResult) {
+        let Some(first_unread) = survey.first_unread else {
+            return;
+        };
         self.progress.begin(Activity::Survey, Instant::now());
+        self.read_while_found(0..survey.skipped_records, 0).await;
         self.read_while_found(0..FIRST_RECORD, first_unread).await;
         let counters = FIRST_RECORD..FIRST_RECORD + COUNTERS_MAX;
         self.read_while_found(counters, FIRST_RECORD + self.config.spec.counters())
@@ -115,30 +127,40 @@ impl Run {
     }
 
     /// A store that the launcher has started is new, unless it shows a record, for example from its files.
-    async fn contents_unless_new(&self) -> Option<Contents> {
+    async fn contents_unless_new(&self) -> anyhow::Result<Option<Contents>> {
         if self.config.started_store.is_none() {
-            return Some(self.contents().await);
+            return self.contents().await.map(Some);
         }
         // A store that does not even tell its name may not survive further questions.
         if !self.outcome.snapshots.settings(0).contains_key("store") {
-            return None;
+            return Ok(None);
         }
-        let contents = self.contents().await;
+        let contents = self.contents().await?;
         let mut keys = contents.first_keys.iter().flatten();
         let has_records = keys.any(|key| !key.contains(TEST_KEY_TEXT))
             || contents.cache.is_some_and(|it| it.has_other_databases);
-        has_records.then_some(contents)
+        Ok(has_records.then_some(contents))
     }
 
-    pub(super) async fn contents(&self) -> Contents {
+    /// # Errors
+    /// When a store that may evict does not answer.
+    pub(super) async fn contents(&self) -> anyhow::Result<Contents> {
         if !self.config.has_targets() {
-            return self.outcome.snapshots.first_contents();
+            return Ok(self.outcome.snapshots.first_contents());
         }
         let mut servers = Vec::new();
         for target in &self.config.targets {
-            servers.push(target.contents().await);
+            servers.push(match target.contents().await {
+                Ok(contents) => contents,
+                Err(fault) if target.counts_evictions() => bail!(
+                    "{target} did not tell how full it is: {fault}. The benchmark did not start, because it might make the store \
+                     evict your records. Try again, or accept that risk with --overwrite"
+                ),
+                // A proxy or an unfinished store may fail at the question. It would not have told that it evicts.
+                Err(_) => Contents::default(),
+            });
         }
-        Contents::of_servers(servers)
+        Ok(Contents::of_servers(servers))
     }
 
     /// The warm-up and the measured window.

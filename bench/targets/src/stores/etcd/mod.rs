@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::errors::COMPACTION;
-use crate::contents::{Contents, FIRST_KEYS};
+use crate::contents::{Contents, FIRST_KEYS, keys_if_listed};
 use crate::endpoint::Endpoint;
 use crate::run_settings::RunSettings;
 use crate::store::{Fault, Parsed, Removed, Reply, StoreProtocol, StoreStatus, StoreStream};
@@ -253,20 +253,23 @@ impl StoreProtocol for Etcd {
     }
 
     async fn contents(&mut self, store: &mut StoreStream) -> Result<Contents, Fault> {
-        // A range from the byte 0 to the byte 0 has all keys.
-        let all =
-            json!({"key": "AA==", "range_end": "AA==", "keys_only": true, "limit": FIRST_KEYS});
-        let response = self
-            .call("POST /v3/kv/range", &all.to_string(), store)
-            .await?;
-        let range: Option<Range> = serde_json::from_slice(&response.body).ok();
-        let text = |record: Record| {
-            let key = BASE64_STANDARD.decode(record.key).unwrap_or_default();
-            String::from_utf8_lossy(&key).into_owned()
+        let listing = async {
+            // A range from the byte 0 to the byte 0 has all keys.
+            let all =
+                json!({"key": "AA==", "range_end": "AA==", "keys_only": true, "limit": FIRST_KEYS});
+            let response = self
+                .call("POST /v3/kv/range", &all.to_string(), store)
+                .await?;
+            let range: Option<Range> = serde_json::from_slice(&response.body).ok();
+            let text = |record: Record| {
+                let key = BASE64_STANDARD.decode(record.key).unwrap_or_default();
+                String::from_utf8_lossy(&key).into_owned()
+            };
+            let range = range.filter(|_| response.status == 200);
+            Ok(range.map(|range| range.kvs.into_iter().map(text).collect()))
         };
-        let range = range.filter(|_| response.status == 200);
         Ok(Contents {
-            first_keys: range.map(|range| range.kvs.into_iter().map(text).collect()),
+            first_keys: keys_if_listed(listing).await,
             ..Contents::default()
         })
     }

@@ -8,7 +8,7 @@ use batchkv_protocol::limits::VALUE_BYTES_MAX;
 
 use super::optional::{CONFIG_GET, INFO_ALL, TIME, ask_optional};
 use super::value::{Value, ask, ask_bytes};
-use crate::contents::{CacheUsage, Contents, FIRST_KEYS, SampledRecord};
+use crate::contents::{CacheUsage, Contents, FIRST_KEYS, SampledRecord, keys_if_listed};
 use crate::store::{Fault, Removed, StoreStatus, StoreStream};
 
 /// Names and values.
@@ -53,13 +53,16 @@ pub(super) async fn replicas(store: &mut StoreStream) -> Result<Option<u64>, Fau
 
 /// A store without `INFO` gets no `SCAN`: it is a proxy or unfinished, and may not survive the command.
 pub(super) async fn contents(store: &mut StoreStream, database: u32) -> Result<Contents, Fault> {
-    let info = ask_optional(store, INFO_ALL, &[]).await?;
-    let info = fields(&info);
-    if product(&info).is_none() {
+    let reply = ask_optional(store, INFO_ALL, &[]).await?;
+    let info = fields(&reply);
+    let cache = if matches!(&reply, Value::Error(error) if error.starts_with("NOPERM")) {
+        Some(assumed_cache_usage(store).await?)
+    } else if product(&info).is_some() {
+        cache_usage(&info, database)
+    } else {
         return Ok(Contents::default());
-    }
-    let cache = cache_usage(&info, database);
-    let first_keys = first_keys(store).await?;
+    };
+    let first_keys = keys_if_listed(first_keys(store)).await;
     let sample = match (cache, &first_keys) {
         (Some(cache), Some(keys)) if cache.counts_buffers => sample(store, keys).await,
         _ => Vec::new(),
@@ -68,6 +71,16 @@ pub(super) async fn contents(store: &mut StoreStream, database: u32) -> Result<C
         first_keys,
         cache,
         sample,
+    })
+}
+
+/// The common rule `-@dangerous` denies a user `INFO`, but allows `DBSIZE`.
+async fn assumed_cache_usage(store: &mut StoreStream) -> Result<CacheUsage, Fault> {
+    let records = ask(store, &["DBSIZE"]).await?.number();
+    Ok(CacheUsage {
+        counts_buffers: true,
+        is_assumed: true,
+        ..CacheUsage::new(records, 0, 0)
     })
 }
 
@@ -125,8 +138,8 @@ async fn sample(store: &mut StoreStream, keys: &[String]) -> Vec<SampledRecord> 
         let value = ask_bytes(store, &["GETRANGE", key, "0", &last_byte]).await;
         // A failed read must not hide that the store evicts, so it only makes this record unreadable.
         let value = value.unwrap_or_default();
-        // A record that has expired or was evicted since the listing reads as empty. So does a key that the listing has changed
-        // because it is not UTF-8, but that record still exists.
+        // A record that has vanished since the listing reads as empty, and is left out.
+        // A key that is not UTF-8 also reads as empty, because we send its lossy form. That record still exists.
         let is_gone =
             value.as_ref().is_some_and(Vec::is_empty) && !key.contains(char::REPLACEMENT_CHARACTER);
         if !is_gone {
