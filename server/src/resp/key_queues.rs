@@ -102,19 +102,37 @@ impl KeyQueues {
         jobs: Vec<KeyJob>,
         caller: &Arc<Caller>,
     ) -> Vec<JobEnd> {
-        // Each partition has its own runner, so that an unavailable one delays no job of another.
-        let mut runners = BTreeMap::new();
         let mut slice = TimeSlice::new();
         let mut receivers = Vec::with_capacity(jobs.len());
+        let mut keyed_jobs = Vec::with_capacity(jobs.len());
         for job in jobs {
             let key = job.key.clone();
             let (sender, receiver) = oneshot::channel();
             let job = QueuedJob::new(job, caller, sender);
             receivers.push(receiver);
-            if let Err(failure) = Database::default().check_key(key.len()) {
-                run_without_key(store, job, failure, &mut slice).await;
-                continue;
+            match Database::default().check_key(key.len()) {
+                Ok(()) => keyed_jobs.push((key, job)),
+                Err(failure) => run_without_key(store, job, failure, &mut slice).await,
             }
+        }
+        self.enqueue(store, keyed_jobs);
+        let mut ends = Vec::with_capacity(receivers.len());
+        let aborted = |_| {
+            let failure = Failure::Unknown("the server has aborted the command".into());
+            JobEnd::Finished(Err(failure))
+        };
+        for receiver in receivers {
+            ends.push(receiver.await.unwrap_or_else(aborted));
+        }
+        ends
+    }
+
+    /// Queues the jobs, and starts runners for the keys without one.
+    /// A member may abort the caller at any await. So this function has none, because other connections' jobs need these runners, too.
+    fn enqueue(self: &Arc<Self>, store: &Arc<dyn Store>, jobs: Vec<(Vec<u8>, QueuedJob)>) {
+        // Each partition has its own runner, so that an unavailable one delays no job of another.
+        let mut runners = BTreeMap::new();
+        for (key, job) in jobs {
             let own = |key: &Vec<u8>| {
                 let runner = runners.entry(store.partitioning().of(key));
                 let runner = runner.or_insert_with(|| Runner::new(self, store));
@@ -126,19 +144,13 @@ impl KeyQueues {
                 .or_insert_with_key(own)
                 .push_back(job);
         }
-        for runner in runners.into_values() {
-            task::start(runner.run());
-            slice.check().await;
-        }
-        let mut ends = Vec::with_capacity(receivers.len());
-        let aborted = |_| {
-            let failure = Failure::Unknown("the server has aborted the command".into());
-            JobEnd::Finished(Err(failure))
-        };
-        for receiver in receivers {
-            ends.push(receiver.await.unwrap_or_else(aborted));
-        }
-        ends
+        task::start(async move {
+            let mut slice = TimeSlice::new();
+            for runner in runners.into_values() {
+                task::start(runner.run());
+                slice.check().await;
+            }
+        });
     }
 
     /// The next jobs of an owned key that may share a write.
@@ -404,5 +416,62 @@ impl Drop for Runner {
         for key in &self.keys {
             self.queues.lock().remove(key);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::task::{Context, Waker};
+
+    use batchkv_protocol::Partitioning;
+    use batchkv_security::Rights;
+
+    use super::*;
+    use crate::executor::SendFuture;
+    use crate::resp::key_job::Step;
+
+    struct SilentStore;
+
+    impl Store for SilentStore {
+        fn execute(self: Arc<Self>, _: Batch) -> SendFuture<'static, Answers> {
+            // This uses up the caller's time slice, so it yields before it starts the next runner.
+            std::thread::sleep(Duration::from_millis(3));
+            Box::pin(pending())
+        }
+
+        fn scan<'a>(&'a self, _: &'a [u8], _: u32) -> SendFuture<'a, Answers> {
+            Box::pin(pending())
+        }
+
+        fn count_records(&self) -> SendFuture<'_, Result<u64, String>> {
+            Box::pin(pending())
+        }
+
+        fn partitioning(&self) -> Partitioning {
+            Partitioning::new(64).unwrap()
+        }
+    }
+
+    #[tokio::test]
+    async fn aborting_one_connection_does_not_fail_the_jobs_of_another() {
+        let queues = Arc::new(KeyQueues::default());
+        let store: Arc<dyn Store> = Arc::new(SilentStore);
+        let caller = Caller::new(Rights::ALL, false, &Arc::default());
+        let jobs = || {
+            let job = |key: u8| KeyJob {
+                key: vec![key],
+                steps: vec![Step::Refused(Vec::new())],
+                watched: None,
+            };
+            Vec::from_iter((b'a'..=b'h').map(job))
+        };
+        let mut context = Context::from_waker(Waker::noop());
+        let mut aborted = Box::pin(queues.run_once(&store, jobs(), &caller));
+        let mut other = Box::pin(queues.run_once(&store, jobs(), &caller));
+        assert!(aborted.as_mut().poll(&mut context).is_pending());
+        assert!(other.as_mut().poll(&mut context).is_pending());
+        drop(aborted);
+        assert_eq!(queues.lock().len(), 8);
     }
 }
