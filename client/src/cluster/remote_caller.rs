@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use batchkv_protocol::interruptions::CallerState;
 
-/// The sender asks it before each sending of a forwarded batch.
+/// The group sender checks the caller's state before it sends or resends a forwarded batch.
 pub trait RemoteCaller: Debug + Send + Sync {
     /// A departure is final, and withdraws the batch.
     fn caller_state(&self) -> CallerState;

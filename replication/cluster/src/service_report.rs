@@ -42,7 +42,7 @@ pub(crate) struct ServiceReport {
     pub(crate) leaderless: Vec<LeaderlessReport>,
 }
 
-/// What a server has of a partition without a leader. No leader reports the group then, so only its members know it.
+/// A server's replica of a partition without a leader. Only the replicas know the group's voters then.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub(crate) struct LeaderlessReport {
     pub(crate) partition: u32,

@@ -366,7 +366,8 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
         } = request;
         let dispatcher = Arc::clone(&self.dispatcher);
         let inbox = Arc::downgrade(&self.inbox);
-        // A cancelled call of HTTP or gRPC drops its pipeline. A Redis connection keeps it, and counts against the connection limit.
+        // The caller counts as waiting while its inbox exists. A cancelled call of HTTP or gRPC drops the inbox with its pipeline.
+        // A Redis connection keeps its pipeline, and counts against the connection limit.
         let caller = dispatcher.forwarder().caller(&self.inbox);
         tokio::spawn(async move {
             // The connection may have been closed for the memory of this batch.

@@ -62,7 +62,7 @@ pub struct ServerIdentity {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HandshakeResult {
     pub(crate) role: Role,
-    /// Only a server that asks to join tells these two.
+    /// Only a joining server sends its durability and its login policy.
     pub(crate) durability: Option<DurabilityLevel>,
     pub(crate) logins: LoginPolicy,
     /// Answers may refer to earlier values.
