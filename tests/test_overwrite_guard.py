@@ -348,9 +348,9 @@ def test_a_run_that_only_reads_finds_one_long_value_among_many_records_of_redis(
         reads = ("--no-load", "--no-verify", "--workload", "C", "--tasks", "8", "--batch-size", "512", "--operations", "100000")
         # Without SCAN, the sample cannot find the value before the survey does.
         subprocess.run([*redis, "ACL", "SETUSER", "default", "-scan"], check=True)
-        for workload in ("C", "D"):
+        for workload, cure in (("C", "only reads"), ("D", "--overwrite replaces")):
             said = refusal("--target", f"redis://{address}", *reads, "--workload", workload)
-            assert "key '0'" in said and "only reads" in said
+            assert "key '0'" in said and cure in said
         assert subprocess.check_output([*redis, "DBSIZE"]) == b"50001\n"
 
 
@@ -361,7 +361,10 @@ def test_values_of_many_sizes_need_a_page_of_memcached_for_each(tmp_path: Path) 
         assert connection.recv(100) == b"STORED\r\n"
         words = ("--target", f"memcached://{address}", "--records", "1000")
         assert ONE_AT_RISK in refusal(*words, "--value-bytes", "16..20000")
-        assert refusal(*words, "--value-bytes", "9000..11000") == ""
+        # Earlier runs with the shortest and the longest size leave the classes between them without a page.
+        for sizes in (("--value-bytes", "9000..11000"), ("--value-bytes", "16"), ("--value-bytes", "20000", "--records", "10")):
+            assert refusal(*words, *sizes) == ""
+        assert ONE_AT_RISK in refusal(*words, "--value-bytes", "16..20000")
 
 
 @pytest.mark.full
@@ -398,6 +401,7 @@ def test_a_redis_that_denies_info_counts_as_a_full_cache(tmp_path: Path) -> None
         subprocess.run([*redis, "SET", "session", "mine"], check=True)
         said = refusal(*words, *OVERFILLING)
         assert EVICTION in said and "+info" in said
+        assert "+info" in refusal("--target", f"redis://app:secret@{address}/3", *OVERFILLING)
         subprocess.run([*redis, "ACL", "SETUSER", "app", "+info"], check=True)
         assert refusal(*words) == ""
         assert subprocess.check_output([*redis, "GET", "session"]) == b"mine\n"
@@ -410,6 +414,10 @@ def test_a_failed_question_does_not_turn_the_eviction_guard_off(tmp_path: Path) 
         with load_balancer([address], hangs_up_at=lambda data: b"SCAN" in data) as proxy:
             assert ONE_AT_RISK in refusal("--target", f"redis://{proxy}", *OVERFILLING)
             assert refusal("--target", f"redis://{proxy}") == ""
+        # Without INFO, the store never reports a counter of evictions.
+        subprocess.run(["redis-cli", "-u", f"redis://{address}", "ACL", "SETUSER", "default", "-info"], check=True)
+        with load_balancer([address], hangs_up_at=lambda data: b"DBSIZE" in data) as proxy:
+            assert "did not tell how full it is" in run("batchkv-client", *SHORT, "--target", f"redis://{proxy}", code=1)
     with store(MEMCACHED, tmp_path) as address, load_balancer([address], hangs_up_at=lambda data: b"stats slabs" in data) as proxy:
         words = ("--target", f"memcached://{proxy}")
         assert "did not tell how full it is" in run("batchkv-client", *SHORT, *words, code=1)

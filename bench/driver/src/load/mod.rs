@@ -25,6 +25,7 @@ mod schedule;
 mod send_order;
 mod send_spacing;
 pub(crate) mod server_registry;
+pub(crate) mod size_classes;
 mod source;
 mod start_times;
 mod step;

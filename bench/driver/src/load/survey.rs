@@ -5,6 +5,7 @@ use batchkv_targets::SampledRecord;
 use batchkv_workload::counters::{self, FIRST_RECORD};
 use batchkv_workload::{Kind, Spec, ValueFormat, keys};
 
+use super::size_classes::SizeClasses;
 use crate::command::config::Config;
 
 /// The checksum of a shorter value has at most two bytes, so a user's value may pass it by chance.
@@ -25,30 +26,8 @@ pub(crate) struct UserRecords {
     pub(crate) of_benchmark: u64,
     /// The earlier records whose length is between this run's mean and maximum. Overwriting them needs no new memory.
     pub(crate) reusable: u64,
-    pub(crate) earlier_lengths: ValueLengths,
-}
-
-/// The shortest and the longest of some values. Without any value, the minimum exceeds the maximum.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ValueLengths {
-    pub(crate) bytes_min: u64,
-    pub(crate) bytes_max: u64,
-}
-
-impl Default for ValueLengths {
-    fn default() -> Self {
-        Self {
-            bytes_min: u64::MAX,
-            bytes_max: 0,
-        }
-    }
-}
-
-impl ValueLengths {
-    fn include(&mut self, bytes_min: u64, bytes_max: u64) {
-        self.bytes_min = self.bytes_min.min(bytes_min);
-        self.bytes_max = self.bytes_max.max(bytes_max);
-    }
+    /// The sizes of the earlier runs' values.
+    pub(crate) earlier_sizes: SizeClasses,
 }
 
 impl UserRecords {
@@ -67,8 +46,7 @@ impl UserRecords {
             value.len() as f64 >= sizes.bytes_mean() && value.len() <= sizes.bytes_max();
         self.of_benchmark += 1;
         self.reusable += u64::from(is_reusable);
-        let bytes = value.len() as u64;
-        self.earlier_lengths.include(bytes, bytes);
+        self.earlier_sizes.insert(value.len());
     }
 
     pub(super) fn add_unread(&mut self, record: u64, reason: impl FnOnce() -> String) {
@@ -80,9 +58,7 @@ impl UserRecords {
         self.count += other.count;
         self.of_benchmark += other.of_benchmark;
         self.reusable += other.reusable;
-        let lengths = other.earlier_lengths;
-        self.earlier_lengths
-            .include(lengths.bytes_min, lengths.bytes_max);
+        self.earlier_sizes.0 |= other.earlier_sizes.0;
         self.read_failure = self.read_failure.take().or(other.read_failure);
         self.lowest = self.lowest.into_iter().chain(other.lowest).min();
     }

@@ -3,12 +3,8 @@
 use batchkv_targets::CacheUsage;
 
 use crate::command::config::Config;
-use crate::load::survey::ValueLengths;
+use crate::load::size_classes::{GROWTH_FACTOR, OVERHEAD_BYTES, SizeClasses};
 use crate::load::task_set::READ_BACK_MAX;
-
-/// A store needs more memory than the keys and values have. memcached rounds up by a quarter, and Redis adds up to 100 bytes.
-const SIZE_FACTOR: f64 = 1.25;
-const OVERHEAD_BYTES: f64 = 100.0;
 
 /// The inputs for estimating a run's memory, summed over all clients.
 #[derive(Debug, Clone, Copy)]
@@ -20,9 +16,9 @@ pub(super) struct MemoryDemand {
     pub(super) operations_in_flight: u64,
     /// The mean size of a key with its value.
     pub(super) record_bytes: f64,
-    pub(super) own_lengths: ValueLengths,
-    /// The lengths of the values that earlier runs have left at the run's keys.
-    pub(super) earlier_lengths: ValueLengths,
+    pub(super) own_sizes: SizeClasses,
+    /// The sizes of the values that earlier runs have left at the run's keys.
+    pub(super) earlier_sizes: SizeClasses,
     /// Whether the run replaces the earlier values before it reads any.
     pub(super) has_load: bool,
 }
@@ -36,44 +32,25 @@ impl MemoryDemand {
             .saturating_sub(self.reusable_keys)
             .max(overwrite);
         let buffered = u64::from(cache.counts_buffers) * self.operations_in_flight;
-        let memory = |count: u64, bytes: f64| count as f64 * (SIZE_FACTOR * bytes + OVERHEAD_BYTES);
+        // A store rounds each record up to its size class.
+        let memory =
+            |count: u64, bytes: f64| count as f64 * (GROWTH_FACTOR * bytes + OVERHEAD_BYTES);
         let bytes = memory(records, self.record_bytes) + memory(buffered, self.reply_bytes());
-        // Each size class that the values reach may leave most of a page unused.
-        let unused_bytes = self.new_size_classes().min(records as f64) * cache.page_bytes as f64;
-        bytes + unused_bytes > cache.free_bytes as f64
+        // Each further size class without a page may leave most of its first page unused.
+        let new_classes = self.own_sizes.count_missing_from(self.earlier_sizes);
+        let unused_pages = u64::from(new_classes.saturating_sub(1)).min(records);
+        bytes + (unused_pages * cache.page_bytes) as f64 > cache.free_bytes as f64
     }
 
-    /// A run without a load may read longer values than it writes, and the longest one may be at the hottest key.
+    /// A run without a load reads the values of earlier runs, and the longest one may be at the hottest key.
     fn reply_bytes(self) -> f64 {
-        let earlier_bytes = self.earlier_lengths.bytes_max;
-        if !self.has_load && earlier_bytes > self.own_lengths.bytes_max {
-            self.record_bytes.max(earlier_bytes as f64)
+        if self.has_load {
+            self.record_bytes
         } else {
             self.record_bytes
+                .max(self.earlier_sizes.highest_class_bytes())
         }
     }
-
-    /// The size classes that an earlier run has reached have their pages already.
-    fn new_size_classes(self) -> f64 {
-        let overlap = ValueLengths {
-            bytes_min: self
-                .own_lengths
-                .bytes_min
-                .max(self.earlier_lengths.bytes_min),
-            bytes_max: self
-                .own_lengths
-                .bytes_max
-                .min(self.earlier_lengths.bytes_max),
-        };
-        further_size_classes(self.own_lengths) - further_size_classes(overlap)
-    }
-}
-
-/// The number of memcached's size classes that the values reach, besides the first one.
-fn further_size_classes(lengths: ValueLengths) -> f64 {
-    let size = |value_bytes: u64| value_bytes as f64 + OVERHEAD_BYTES;
-    let ratio = size(lengths.bytes_max) / size(lengths.bytes_min);
-    ratio.log(SIZE_FACTOR).ceil().max(0.0)
 }
 
 /// Estimates the most operations that all clients together have in flight, from the calibration to the end of the run.

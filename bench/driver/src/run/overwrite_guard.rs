@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
+use std::ops::BitOr;
 use std::thread;
 
 use anyhow::{Context, bail};
@@ -15,7 +16,8 @@ use super::eviction_risk::{MemoryDemand, operations_in_flight};
 use super::survey_rounds::SurveyResult;
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
-use crate::load::survey::{ValueLengths, is_sample_of_benchmark, overwrites_records};
+use crate::load::size_classes::SizeClasses;
+use crate::load::survey::is_sample_of_benchmark;
 use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
@@ -28,7 +30,7 @@ const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records, -
 const FULL_CURE: &str = "The store is over three quarters full, so even reads may make it evict. Use an empty or larger store. \
                          With --overwrite, the run may destroy these records.";
 const ASSUMED_CURE: &str = "The client assumes that, because this user may not run INFO. Allow it with ACL SETUSER NAME +info, \
-                            or use an empty store. With --overwrite, the run may destroy these records.";
+                            or use an empty store. If you know that the run fits, give it an unused --key-prefix and --overwrite.";
 const SAME_KEYS_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own. \
                               With --overwrite, the run may destroy these records.";
 
@@ -114,12 +116,11 @@ impl Run {
         &mut self,
         survey: Option<SurveyResult>,
     ) -> anyhow::Result<Option<OverwriteRefused>> {
-        let lowest = self.lowest_finding_of_clients().await;
-        let overwrite = lowest.map(|record| self.finding(record));
+        let overwrite = self.lowest_finding_of_clients().await;
+        let overwrite = overwrite.map(|record| self.finding(record));
         let at_risk = self.records_at_risk_of_eviction(survey).await?;
         let eviction = at_risk.map(|records| eviction_finding("this run", records));
-        let only_reads = !overwrites_records(&self.config)
-            && lowest.is_some_and(|record| record < self.config.spec.records());
+        let only_reads = survey.is_some_and(|it| it.written_keys == 0);
         let is_assumed = survey
             .and_then(|it| it.cache)
             .is_some_and(|it| it.is_assumed);
@@ -163,20 +164,16 @@ impl Run {
 
     /// `None` if the run ends while the clients exchange their findings.
     async fn memory_demand(&mut self, survey: Option<SurveyResult>) -> Option<MemoryDemand> {
-        let found = self.user_records.earlier_lengths;
+        let sizes = self.config.spec.value_sizes();
+        let own_sizes = SizeClasses::between(sizes.bytes_min(), sizes.bytes_max());
+        let SizeClasses(found) = self.user_records.earlier_sizes;
         Some(MemoryDemand {
             written_keys: survey.map_or(0, |it| it.written_keys),
             reusable_keys: self.sum_over_clients(self.user_records.reusable).await?,
             operations_in_flight: operations_in_flight(&self.config),
             record_bytes: self.config.spec.record_bytes(),
-            own_lengths: ValueLengths {
-                bytes_min: self.config.spec.value_sizes().bytes_min() as u64,
-                bytes_max: self.config.spec.value_sizes().bytes_max() as u64,
-            },
-            earlier_lengths: ValueLengths {
-                bytes_min: self.reduce_over_clients(found.bytes_min, u64::min).await?,
-                bytes_max: self.reduce_over_clients(found.bytes_max, u64::max).await?,
-            },
+            own_sizes,
+            earlier_sizes: SizeClasses(self.reduce_over_clients(found, u64::bitor).await?),
             has_load: self.config.load,
         })
     }

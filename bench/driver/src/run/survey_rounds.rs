@@ -5,7 +5,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::anyhow;
 use batchkv_targets::{CacheUsage, Contents};
 use batchkv_workload::Kind;
 use batchkv_workload::counters::{COUNTERS_MAX, FIRST_RECORD};
@@ -35,7 +35,7 @@ pub(super) struct SurveyResult {
     pub(super) written_keys: u64,
     /// The record after the last one that this client has read. `None` if the run's database is empty.
     pub(super) first_unread: Option<u64>,
-    /// The number of records from 0 on that the survey has skipped, because the run inserts but overwrites none of them.
+    /// The survey skips the records below this number, because the run writes only new keys.
     pub(super) skipped_records: u64,
 }
 
@@ -143,22 +143,20 @@ impl Run {
     }
 
     /// # Errors
-    /// When a store that may evict does not answer.
+    /// When a store fails to send its statistics.
     pub(super) async fn contents(&self) -> anyhow::Result<Contents> {
         if !self.config.has_targets() {
             return Ok(self.outcome.snapshots.first_contents());
         }
         let mut servers = Vec::new();
         for target in &self.config.targets {
-            servers.push(match target.contents().await {
-                Ok(contents) => contents,
-                Err(fault) if target.counts_evictions() => bail!(
+            let failure = |fault| {
+                anyhow!(
                     "{target} did not tell how full it is: {fault}. The benchmark did not start, because it might make the store \
                      evict your records. Try again, or accept that risk with --overwrite"
-                ),
-                // A proxy or an unfinished store may fail at the question. It would not have told that it evicts.
-                Err(_) => Contents::default(),
-            });
+                )
+            };
+            servers.push(target.contents().await.map_err(failure)?);
         }
         Ok(Contents::of_servers(servers))
     }
