@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pty
+import re
 import signal
 import socket
 import subprocess
@@ -237,6 +238,8 @@ def check_eviction_guard(address: tuple[str, ...], store_a_record: Callable[[], 
     store_a_record()
     said = refusal(*large)
     assert ONE_AT_RISK in said and "--overwrite" in said
+    needed, free = re.search(r"records may need ([\d.]+) MiB .* only ([\d.]+) MiB are free", said).groups()
+    assert float(needed) > 2000 * 50000 / 2**20 > 48 >= float(free)
     assert refusal(*address, *TINY) == ""
     assert refusal(*large, "--overwrite") == ""
 
@@ -348,7 +351,7 @@ def test_a_run_that_only_reads_finds_one_long_value_among_many_records_of_redis(
         reads = ("--no-load", "--no-verify", "--workload", "C", "--tasks", "8", "--batch-size", "512", "--operations", "100000")
         # Without SCAN, the sample cannot find the value before the survey does.
         subprocess.run([*redis, "ACL", "SETUSER", "default", "-scan"], check=True)
-        for workload, cure in (("C", "only reads"), ("D", "--overwrite replaces")):
+        for workload, cure in (("C", "only reads"), ("D", "may destroy")):
             said = refusal("--target", f"redis://{address}", *reads, "--workload", workload)
             assert "key '0'" in said and cure in said
         assert subprocess.check_output([*redis, "DBSIZE"]) == b"50001\n"
@@ -364,7 +367,8 @@ def test_values_of_many_sizes_need_a_page_of_memcached_for_each(tmp_path: Path) 
         # Earlier runs with the shortest and the longest size leave the classes between them without a page.
         for sizes in (("--value-bytes", "9000..11000"), ("--value-bytes", "16"), ("--value-bytes", "20000", "--records", "10")):
             assert refusal(*words, *sizes) == ""
-        assert ONE_AT_RISK in refusal(*words, "--value-bytes", "16..20000")
+        assert ONE_AT_RISK in refusal(*words, "--value-bytes", "16..20000", "--records", "500")
+        assert refusal(*words, "--value-bytes", "10000", "--records", "500") == ""
 
 
 @pytest.mark.full
@@ -391,19 +395,18 @@ def test_inserts_without_a_load_recognise_the_loaded_records(servers: Servers) -
 
 
 @pytest.mark.full
-def test_a_redis_that_denies_info_counts_as_a_full_cache(tmp_path: Path) -> None:
+@pytest.mark.parametrize("rights", ["+@all -@dangerous", "+@read +@write +ping -@dangerous", "+get +set +del +ping"])
+def test_a_redis_user_without_info_needs_consent(tmp_path: Path, rights: str) -> None:
     with store(f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", tmp_path) as address:
-        redis = ("redis-cli", "-u", f"redis://{address}")
-        subprocess.run([*redis, "ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-@dangerous"], check=True)
-        words = ("--target", f"redis://app:secret@{address}")
-        for _ in range(2):
-            assert refusal(*words) == ""
+        redis = ("redis-cli", "-u", f"redis://{address}/2")
+        subprocess.run([*redis, "ACL", "SETUSER", "app", "on", ">secret", "~*", *rights.split()], check=True)
         subprocess.run([*redis, "SET", "session", "mine"], check=True)
-        said = refusal(*words, *OVERFILLING)
-        assert EVICTION in said and "+info" in said
-        assert "+info" in refusal("--target", f"redis://app:secret@{address}/3", *OVERFILLING)
+        words = ("--target", f"redis://app:secret@{address}")
+        assert "+info" in refusal(*words, *OVERFILLING)
+        assert refusal(*words, "--key-prefix", "b:", "--overwrite") == ""
         subprocess.run([*redis, "ACL", "SETUSER", "app", "+info"], check=True)
         assert refusal(*words) == ""
+        assert "of its records at risk" in refusal(*words, *OVERFILLING)
         assert subprocess.check_output([*redis, "GET", "session"]) == b"mine\n"
 
 
@@ -414,10 +417,6 @@ def test_a_failed_question_does_not_turn_the_eviction_guard_off(tmp_path: Path) 
         with load_balancer([address], hangs_up_at=lambda data: b"SCAN" in data) as proxy:
             assert ONE_AT_RISK in refusal("--target", f"redis://{proxy}", *OVERFILLING)
             assert refusal("--target", f"redis://{proxy}") == ""
-        # Without INFO, the store never reports a counter of evictions.
-        subprocess.run(["redis-cli", "-u", f"redis://{address}", "ACL", "SETUSER", "default", "-info"], check=True)
-        with load_balancer([address], hangs_up_at=lambda data: b"DBSIZE" in data) as proxy:
-            assert "did not tell how full it is" in run("batchkv-client", *SHORT, "--target", f"redis://{proxy}", code=1)
     with store(MEMCACHED, tmp_path) as address, load_balancer([address], hangs_up_at=lambda data: b"stats slabs" in data) as proxy:
         words = ("--target", f"memcached://{proxy}")
         assert "did not tell how full it is" in run("batchkv-client", *SHORT, *words, code=1)

@@ -32,6 +32,8 @@ pub struct Contents {
     pub cache: Option<CacheUsage>,
     /// The first records of each Redis server that evicts. It is empty for other stores.
     pub sample: Vec<SampledRecord>,
+    /// Whether its access rules deny this user the statistics, as the common rule `-@dangerous` of Redis does.
+    pub denies_statistics: bool,
 }
 
 /// One of the first records that a store lists.
@@ -57,8 +59,6 @@ pub struct CacheUsage {
     pub counts_buffers: bool,
     /// The memory that it allocates at once for a size class of records, or 0 if it has no such classes.
     pub page_bytes: u64,
-    /// Whether the store denies this user its statistics. It then counts as a full cache, because it may be one.
-    pub is_assumed: bool,
 }
 
 impl CacheUsage {
@@ -73,7 +73,6 @@ impl CacheUsage {
             free_bytes: safe_bytes.saturating_sub(used_bytes),
             counts_buffers: false,
             page_bytes: 0,
-            is_assumed: false,
         }
     }
 }
@@ -90,14 +89,15 @@ impl Contents {
             free_bytes: free_bytes.saturating_mul(caches.len() as u64),
             counts_buffers: caches.iter().any(|it| it.counts_buffers),
             page_bytes: caches.iter().map(|it| it.page_bytes).sum(),
-            is_assumed: caches.iter().any(|it| it.is_assumed),
         });
         let sample = servers.iter().flat_map(|it| it.sample.clone()).collect();
+        let denies_statistics = servers.iter().any(|it| it.denies_statistics);
         let keys: Option<Vec<_>> = servers.into_iter().map(|it| it.first_keys).collect();
         Self {
             first_keys: keys.map(|keys| keys.concat()),
             cache,
             sample,
+            denies_statistics,
         }
     }
 }

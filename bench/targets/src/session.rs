@@ -101,7 +101,7 @@ pub(crate) async fn contents<P: StoreProtocol>(
     let connections = match target.access.open_or_search::<P>().await {
         Ok(connections) => connections,
         Err(fault) if target.removed().is_some() => return Err(fault),
-        // The store has not reported an eviction counter. If it is unreachable, the run's own connections will explain that.
+        // This store is not known to evict, so the check is skipped. If it is unreachable, the workers will report that.
         Err(_) => return Ok(Contents::default()),
     };
     let mut servers = Vec::new();

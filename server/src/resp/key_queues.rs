@@ -435,7 +435,7 @@ mod tests {
 
     impl Store for SilentStore {
         fn execute(self: Arc<Self>, _: Batch) -> SendFuture<'static, Answers> {
-            // This uses up the caller's time slice, so it yields before it starts the next runner.
+            // This exceeds the time slice, so the remaining runners start only after a yield.
             std::thread::sleep(Duration::from_millis(3));
             Box::pin(pending())
         }

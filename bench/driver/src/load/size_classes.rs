@@ -27,10 +27,10 @@ impl SizeClasses {
         (self.0 & !other.0).count_ones()
     }
 
-    /// The shortest length in the highest class, or 0 if the set is empty.
-    pub(crate) fn highest_class_bytes(self) -> f64 {
-        let highest = self.0.checked_ilog2().unwrap_or(0);
-        OVERHEAD_BYTES * (GROWTH_FACTOR.powf(highest.into()) - 1.0)
+    /// An upper bound on the lengths in the set, or 0 if the set is empty.
+    pub(crate) fn bytes_max(self) -> f64 {
+        let first_unused_class = u64::BITS - self.0.leading_zeros();
+        OVERHEAD_BYTES * (GROWTH_FACTOR.powf(first_unused_class.into()) - 1.0)
     }
 }
 

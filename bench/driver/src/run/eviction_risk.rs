@@ -23,8 +23,17 @@ pub(super) struct MemoryDemand {
     pub(super) has_load: bool,
 }
 
+/// An estimate of a run's memory that exceeds the free memory of a cache.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Shortage {
+    pub(super) records_bytes: f64,
+    pub(super) replies_bytes: f64,
+    pub(super) free_bytes: f64,
+}
+
 impl MemoryDemand {
-    pub(super) fn may_overfill(self, cache: CacheUsage) -> bool {
+    /// `None` if the run fits into the cache.
+    pub(super) fn shortage(self, cache: CacheUsage) -> Option<Shortage> {
         // Even an overwrite allocates the new record before it frees the old one.
         let overwrite = self.written_keys.min(1);
         let records = self
@@ -35,11 +44,16 @@ impl MemoryDemand {
         // A store rounds each record up to its size class.
         let memory =
             |count: u64, bytes: f64| count as f64 * (GROWTH_FACTOR * bytes + OVERHEAD_BYTES);
-        let bytes = memory(records, self.record_bytes) + memory(buffered, self.reply_bytes());
-        // Each further size class without a page may leave most of its first page unused.
+        // Each new size class may leave most of a page unused. The cache's reserve covers the first one.
         let new_classes = self.own_sizes.count_missing_from(self.earlier_sizes);
         let unused_pages = u64::from(new_classes.saturating_sub(1)).min(records);
-        bytes + (unused_pages * cache.page_bytes) as f64 > cache.free_bytes as f64
+        let estimate = Shortage {
+            records_bytes: memory(records, self.record_bytes)
+                + (unused_pages * cache.page_bytes) as f64,
+            replies_bytes: memory(buffered, self.reply_bytes()),
+            free_bytes: cache.free_bytes as f64,
+        };
+        (estimate.records_bytes + estimate.replies_bytes > estimate.free_bytes).then_some(estimate)
     }
 
     /// A run without a load reads the values of earlier runs, and the longest one may be at the hottest key.
@@ -47,8 +61,7 @@ impl MemoryDemand {
         if self.has_load {
             self.record_bytes
         } else {
-            self.record_bytes
-                .max(self.earlier_sizes.highest_class_bytes())
+            self.record_bytes.max(self.earlier_sizes.bytes_max())
         }
     }
 }

@@ -12,7 +12,7 @@ use nix::unistd::{getpgrp, tcgetpgrp};
 use tokio::sync::oneshot;
 
 use super::Run;
-use super::eviction_risk::{MemoryDemand, operations_in_flight};
+use super::eviction_risk::{MemoryDemand, Shortage, operations_in_flight};
 use super::survey_rounds::SurveyResult;
 use crate::command::config::Overwrite;
 use crate::command::key_output::escaped;
@@ -21,7 +21,7 @@ use crate::load::survey::is_sample_of_benchmark;
 use crate::observation::snapshots::Snapshots;
 use crate::terminal::grouped;
 
-const OVERWRITE_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and --overwrite replaces these values.";
+const OVERWRITE_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own, and with --overwrite the run may destroy these values.";
 const READ_CURE: &str = "The run only reads these values, but Redis evicts records to make space for long replies. \
                          Use an empty store, or accept that risk with --overwrite.";
 const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records, --in-flight and --batch-size. \
@@ -29,8 +29,9 @@ const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records, -
                              With --overwrite, the run may destroy these records.";
 const FULL_CURE: &str = "The store is over three quarters full, so even reads may make it evict. Use an empty or larger store. \
                          With --overwrite, the run may destroy these records.";
-const ASSUMED_CURE: &str = "The client assumes that, because this user may not run INFO. Allow it with ACL SETUSER NAME +info, \
-                            or use an empty store. If you know that the run fits, give it an unused --key-prefix and --overwrite.";
+const DENIED_FINDING: &str = "this user may not run INFO, so the client cannot tell whether the store evicts records when it is full";
+const DENIED_CURE: &str = "Allow it with ACL SETUSER NAME +info. \
+                           If you know that the run fits, give it an unused --key-prefix and --overwrite.";
 const SAME_KEYS_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own. \
                               With --overwrite, the run may destroy these records.";
 
@@ -118,40 +119,37 @@ impl Run {
     ) -> anyhow::Result<Option<OverwriteRefused>> {
         let overwrite = self.lowest_finding_of_clients().await;
         let overwrite = overwrite.map(|record| self.finding(record));
-        let at_risk = self.records_at_risk_of_eviction(survey).await?;
-        let eviction = at_risk.map(|records| eviction_finding("this run", records));
-        let only_reads = survey.is_some_and(|it| it.written_keys == 0);
-        let is_assumed = survey
-            .and_then(|it| it.cache)
-            .is_some_and(|it| it.is_assumed);
-        let eviction_cure = if is_assumed {
-            ASSUMED_CURE
-        } else {
-            EVICTION_CURE
+        let Some(demand) = self.memory_demand(survey).await else {
+            return Ok(None);
         };
+        let cache = survey.and_then(|it| it.cache).filter(|it| it.records > 0);
+        let shortage = cache.and_then(|it| demand.shortage(it));
+        let endangered = cache.filter(|_| shortage.is_some());
+        let at_risk = self.records_at_risk_of_eviction(survey, endangered).await?;
+        let eviction = at_risk.map(|records| {
+            let figures = shortage.map(shortage_figures).unwrap_or_default();
+            eviction_finding("this run", records) + &figures
+        });
+        let only_reads = survey.is_some_and(|it| it.written_keys == 0);
         let (finding, cure) = match (overwrite, eviction) {
             (None, None) => return Ok(None),
             (Some(overwrite), None) if only_reads => (overwrite, READ_CURE),
             (Some(overwrite), None) => (overwrite, OVERWRITE_CURE),
-            (None, Some(eviction)) => (eviction, eviction_cure),
+            (None, Some(eviction)) => (eviction, EVICTION_CURE),
             (Some(overwrite), Some(eviction)) => {
-                (format!("{overwrite}. Also, {eviction}"), eviction_cure)
+                (format!("{overwrite}. Also, {eviction}"), EVICTION_CURE)
             }
         };
         Ok(Some(OverwriteRefused { finding, cure }))
     }
 
-    /// Counts the records that no benchmark is known to have written, if there are any and the run may overfill their cache.
+    /// Counts the records that no benchmark is known to have written, if there are any and the run may overfill this `cache`.
     /// Each client passes the same barriers, also one without a `survey`.
     async fn records_at_risk_of_eviction(
         &mut self,
         survey: Option<SurveyResult>,
+        cache: Option<CacheUsage>,
     ) -> anyhow::Result<Option<u64>> {
-        let Some(demand) = self.memory_demand(survey).await else {
-            return Ok(None);
-        };
-        let cache = survey.and_then(|it| it.cache);
-        let cache = cache.filter(|it| it.records > 0 && demand.may_overfill(*it));
         if self.other_records(cache).await?.is_none() {
             return Ok(None);
         }
@@ -246,8 +244,14 @@ impl Run {
     }
 }
 
-/// Reads endanger the user's records if the store is full, or if they may return the user's values, whose lengths are unknown.
+/// Reads endanger the user's records if the store may be full, or if they may return the user's values, whose lengths are unknown.
 fn refusal_of_reads(spec: &Spec, contents: &Contents) -> Option<OverwriteRefused> {
+    if contents.denies_statistics {
+        return Some(OverwriteRefused {
+            finding: DENIED_FINDING.to_owned(),
+            cure: DENIED_CURE,
+        });
+    }
     let cache = contents
         .cache
         .filter(|it| it.counts_buffers && it.records > 0)?;
@@ -261,11 +265,7 @@ fn refusal_of_reads(spec: &Spec, contents: &Contents) -> Option<OverwriteRefused
     if cache.free_bytes == 0 && may_hold_user_records {
         return Some(OverwriteRefused {
             finding: eviction_finding("this run", cache.records),
-            cure: if cache.is_assumed {
-                ASSUMED_CURE
-            } else {
-                FULL_CURE
-            },
+            cure: FULL_CURE,
         });
     }
     let record = of_user.find(|record| spec.keys().has_record_form(record.key.as_bytes()))?;
@@ -283,6 +283,16 @@ fn eviction_finding(cause: &str, records: u64) -> String {
     format!(
         "the store evicts records when it is full, and {cause} may fill it, which puts up to {} of its records at risk",
         grouped(records)
+    )
+}
+
+fn shortage_figures(shortage: Shortage) -> String {
+    let mib = |bytes: f64| bytes / f64::from(1 << 20);
+    format!(
+        ". The run's records may need {:.1} MiB and its replies {:.1} MiB, but only {:.1} MiB are free below three quarters of the limit",
+        mib(shortage.records_bytes),
+        mib(shortage.replies_bytes),
+        mib(shortage.free_bytes)
     )
 }
 

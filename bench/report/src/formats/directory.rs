@@ -35,7 +35,7 @@ const USUAL_FILES: [&str; 6] = [
 const HISTORY_FILES: [&str; 3] = [HISTORY_FILE, MEMBER_HISTORY_FILE, AUDIT_FILE];
 /// A table's first line says whose it is, if it begins like this.
 pub(super) const STAMP: &str = "# run ";
-/// A file shows within so many bytes whether a run wrote it.
+/// Only this many bytes of a file are inspected to decide whether a run wrote it.
 const HEAD_BYTES: u64 = 1 << 20;
 
 /// Why a result file cannot be read.

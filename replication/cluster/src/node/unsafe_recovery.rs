@@ -54,8 +54,8 @@ impl ClusterView<'_> {
         servers.filter(|id| self.is_alive(*id))
     }
 
-    /// The voters of a partition's group, as far as this server knows: according to the last leader, else to the live replica with the
-    /// longest log. If neither is known, they are the directory's wanted servers, or none if all of those are alive and report no data.
+    /// The partition's voters, from the first available source: the last leader, the live replica with the longest log, the directory.
+    /// The directory's servers do not count if all of them are alive and report no data.
     pub(super) fn voters_of(&self, partition: u32) -> Vec<u64> {
         let Some(wanted) = self.directory.partitions().get(partition as usize) else {
             return Vec::new();

@@ -109,7 +109,8 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         }
     }
 
-    /// Ready at the end of the input, or when the socket fails. At the limit it waits for ever. Cancelling it loses nothing.
+    /// Completes when a read returns the end of the input or an error. It stays pending once the read-ahead buffer is full.
+    /// Cancelling it loses nothing.
     pub(super) async fn read_ahead_to_end(&mut self) {
         // A peer that sends nothing more takes no chunk.
         while self.session.may_read_ahead()

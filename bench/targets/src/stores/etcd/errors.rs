@@ -65,7 +65,7 @@ pub(super) fn explained(response: &Response) -> (Option<Refusal>, Fault) {
         let text = format!(
             "{text}: its quota is reached; run {COMPACTION}, or raise its --quota-backend-bytes"
         );
-        // etcd also checks its quota while it applies a transaction, and then answers so after it has applied it.
+        // etcd may apply a transaction and still return this error, so the outcome is unknown.
         return (None, Fault::new(text));
     }
     match REFUSALS.iter().find(|(part, ..)| reason.contains(part)) {

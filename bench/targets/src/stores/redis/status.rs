@@ -40,8 +40,6 @@ const WITHOUT_MAIN_THREAD: [&str; 2] = ["Dragonfly", "KeyDB"];
 const MICROS_PER_SEC: u64 = 1_000_000;
 /// An empty store may answer `SCAN` with a page for each of its partitions.
 const PAGES_MAX: usize = 256;
-/// Redis has this many databases, unless its configuration says otherwise.
-const DEFAULT_DATABASES: u32 = 16;
 const SAMPLE_RECORDS_MAX: usize = 100;
 /// Each record of a sample takes a round trip. A distant store gets a smaller sample, so that [`contents`] does not time out.
 const SAMPLE_TIME_MAX: Duration = Duration::from_millis(500);
@@ -57,13 +55,13 @@ pub(super) async fn replicas(store: &mut StoreStream) -> Result<Option<u64>, Fau
 pub(super) async fn contents(store: &mut StoreStream, database: u32) -> Result<Contents, Fault> {
     let reply = ask_optional(store, INFO_ALL, &[]).await?;
     let info = fields(&reply);
-    let cache = if matches!(&reply, Value::Error(error) if error.starts_with("NOPERM")) {
-        Some(assumed_cache_usage(store, database).await?)
-    } else if product(&info).is_some() {
-        cache_usage(&info, database)
-    } else {
-        return Ok(Contents::default());
-    };
+    if product(&info).is_none() {
+        return Ok(Contents {
+            denies_statistics: matches!(&reply, Value::Error(error) if error.starts_with("NOPERM")),
+            ..Contents::default()
+        });
+    }
+    let cache = cache_usage(&info, database);
     let first_keys = keys_if_listed(first_keys(store)).await;
     let sample = match (cache, &first_keys) {
         (Some(cache), Some(keys)) if cache.counts_buffers => sample(store, keys).await,
@@ -73,25 +71,7 @@ pub(super) async fn contents(store: &mut StoreStream, database: u32) -> Result<C
         first_keys,
         cache,
         sample,
-    })
-}
-
-/// The common rule `-@dangerous` denies a user `INFO`, but allows `DBSIZE` and `SELECT`.
-async fn assumed_cache_usage(store: &mut StoreStream, database: u32) -> Result<CacheUsage, Fault> {
-    let own_records = ask(store, &["DBSIZE"]).await?.number();
-    let mut other_records: u64 = 0;
-    for other in (0..DEFAULT_DATABASES).filter(|other| *other != database) {
-        if let Value::Error(_) = ask(store, &["SELECT", &other.to_string()]).await? {
-            break;
-        }
-        other_records = other_records.saturating_add(ask(store, &["DBSIZE"]).await?.number());
-    }
-    ask(store, &["SELECT", &database.to_string()]).await?;
-    Ok(CacheUsage {
-        has_other_databases: other_records > 0,
-        counts_buffers: true,
-        is_assumed: true,
-        ..CacheUsage::new(own_records.saturating_add(other_records), 0, 0)
+        denies_statistics: false,
     })
 }
 
