@@ -11,7 +11,7 @@
 //! | `unknown-flag` | `flag` |
 //! | `part-missing`: a flag needs a feature that this build lacks | |
 //! | `usage`: any other fault of the command line | |
-//! | `overwrite-refused`: the store has values that no benchmark wrote | `finding`, `cure` |
+//! | `overwrite-refused`: the run may destroy records that no benchmark wrote | `finding`, `cure` |
 //! | `contract`: another store breaks a rule that the run needs; the message has several lines | |
 //! | `unsupported`: with `--for-check`, another store lacks a feature that the run needs | |
 //! | `failed`: all others | |

@@ -30,8 +30,8 @@ const EVICTION_CURE: &str = "Use an empty or larger store, or lower --records, -
 const FULL_CURE: &str = "The store is over three quarters full, so even reads may make it evict. Use an empty or larger store. \
                          With --overwrite, the run may destroy these records.";
 const DENIED_FINDING: &str = "this user may not run INFO, so the client cannot tell whether the store evicts records when it is full";
-const DENIED_CURE: &str = "Allow it with ACL SETUSER NAME +info. \
-                           If you know that the run fits, give it an unused --key-prefix and --overwrite.";
+const DENIED_CURE: &str = "Allow it with ACL SETUSER NAME +info. With --overwrite or your consent, the client checks no keys, \
+                           and the run may overwrite or evict any record. In that case, give it an unused --key-prefix.";
 const SAME_KEYS_CURE: &str = "An unused --key-prefix, such as bench:, gives the benchmark keys of its own. \
                               With --overwrite, the run may destroy these records.";
 
