@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::store::Fault;
-
 /// A store is asked for this many keys. The tests of its contract leave far fewer.
 pub(crate) const FIRST_KEYS: usize = 500;
 /// Timeout for a server's statistics, first keys and sample together.
@@ -14,8 +12,8 @@ pub(crate) const CONTENTS_TIME_MAX: Duration = Duration::from_secs(5);
 const LIST_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The keys, or `None` if the listing fails or is slow. The client then surveys the store, so that failure endangers no record.
-pub(crate) async fn keys_if_listed(
-    listing: impl Future<Output = Result<Option<Vec<String>>, Fault>>,
+pub(crate) async fn keys_if_listed<E>(
+    listing: impl Future<Output = Result<Option<Vec<String>>, E>>,
 ) -> Option<Vec<String>> {
     match timeout(LIST_TIME_MAX, listing).await {
         Ok(Ok(keys)) => keys,

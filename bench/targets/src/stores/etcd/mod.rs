@@ -266,7 +266,7 @@ impl StoreProtocol for Etcd {
                 String::from_utf8_lossy(&key).into_owned()
             };
             let range = range.filter(|_| response.status == 200);
-            Ok(range.map(|range| range.kvs.into_iter().map(text).collect()))
+            Ok::<_, Fault>(range.map(|range| range.kvs.into_iter().map(text).collect()))
         };
         Ok(Contents {
             first_keys: keys_if_listed(listing).await,
