@@ -33,6 +33,8 @@ pub(crate) struct DepartureCheck {
     /// The time of the first check of the current wait.
     waiting_since: Option<Instant>,
     fast_keepalive: Option<FastKeepalive>,
+    /// An HTTP connection outlives the write that finds the departure, and its pipelined writes must be dropped, too.
+    has_departed: bool,
 }
 
 impl DepartureCheck {
@@ -46,6 +48,7 @@ impl DepartureCheck {
             uncertain_until: has_waited.then(|| now + CLOSE_ARRIVAL_TIME),
             waiting_since: None,
             fast_keepalive: None,
+            has_departed: false,
         }
     }
 
@@ -53,6 +56,9 @@ impl DepartureCheck {
     /// It costs a system call only after an interruption.
     #[inline]
     pub(crate) fn check(&mut self, socket: &TcpStream) -> CallerState {
+        if self.has_departed {
+            return CallerState::Departed;
+        }
         let now = Instant::now();
         let oldest = now.checked_sub(RETRANSMISSION_TIME);
         let checked_at = replace(&mut self.checked_at, now);
@@ -61,6 +67,7 @@ impl DepartureCheck {
             return CallerState::Connected;
         }
         if is_input_closed(socket) {
+            self.has_departed = true;
             return CallerState::Departed;
         }
         if self.interruptions.was_interrupted(since, now) {
@@ -76,6 +83,7 @@ impl DepartureCheck {
     pub(crate) fn check_waiting(&mut self, socket: &TcpStream) -> CallerState {
         let since = *self.waiting_since.get_or_insert_with(Instant::now);
         if self.interruptions.had_silent_leader(since) && is_input_closed(socket) {
+            self.has_departed = true;
             return CallerState::Departed;
         }
         if !self.interruptions.is_isolated() {
@@ -109,4 +117,29 @@ fn is_input_closed(socket: &TcpStream) -> bool {
         &mut [PollFd::new(socket.as_fd(), closed)],
         PollTimeout::ZERO,
     ) == Ok(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_departure_also_drops_the_later_requests_of_its_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let peer = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let (socket, _) = listener.accept().await.unwrap();
+        let interruptions = Arc::new(Interruptions::default());
+        let mut departure = DepartureCheck::new(Arc::clone(&interruptions));
+        drop(peer);
+        socket.readable().await.unwrap();
+        assert_eq!(departure.check(&socket), CallerState::Connected);
+
+        interruptions.record_heartbeat(Instant::now(), true);
+        for _ in 0..3 {
+            assert_eq!(departure.check_waiting(&socket), CallerState::Departed);
+            departure.end_wait(&socket);
+        }
+    }
 }
