@@ -1,7 +1,8 @@
 //! A data directory remembers that its server has required logins. The server then refuses to start there without `--auth-file`.
 
-use std::fs;
-use std::path::PathBuf;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use batchkv_journal::LOGIN_MARKER;
@@ -39,9 +40,15 @@ impl LoginMarker {
         if let Some(path) = &self.0
             && access.requires_login()
             && !path.exists()
-            && let Err(error) = fs::write(path, TEXT)
+            && let Err(error) = write_durably(path)
         {
             tracing::warn!("cannot write {}: {error}", path.display());
         }
     }
+}
+
+/// Only the file's existence matters, so only its directory is synced.
+fn write_durably(path: &Path) -> io::Result<()> {
+    fs::write(path, TEXT)?;
+    File::open(path.with_file_name("."))?.sync_all()
 }
