@@ -9,12 +9,12 @@ use batchkv_protocol::{ClusterStatus, DetailedStatus};
 #[derive(Debug, Default)]
 pub(crate) struct MixedStorage {
     pub(crate) servers_in_memory: Vec<u64>,
-    /// The partitions of which at least half of the voters are on those servers.
+    /// The partitions with a voter on such a server, and without a majority that is known to have disks.
     pub(crate) partitions_at_risk: Vec<u32>,
 }
 
 impl MixedStorage {
-    /// Judges by the `members` that have answered.
+    /// Judges by the `members` that have answered. A silent member may have no disk, so it does not count for a majority on disks.
     pub(crate) fn of(status: &ClusterStatus, members: &BTreeMap<u64, DetailedStatus>) -> Self {
         if members
             .values()
@@ -29,12 +29,12 @@ impl MixedStorage {
         let in_memory = members.iter().filter(|(_, details)| has_no_disk(details));
         let servers_in_memory: Vec<u64> = in_memory.map(|(id, _)| *id).collect();
         let is_at_risk = |partition: &PartitionStatus| {
-            let members = partition.group.members.iter();
-            let voters = members.filter(|member| member.role != MemberRole::Learner);
-            let (in_memory, others): (Vec<u64>, Vec<u64>) = voters
-                .map(|voter| voter.id)
-                .partition(|id| servers_in_memory.contains(id));
-            !in_memory.is_empty() && in_memory.len() >= others.len()
+            let replicas = partition.group.members.iter();
+            let voters = replicas.filter(|member| member.role != MemberRole::Learner);
+            let voters: Vec<u64> = voters.map(|voter| voter.id).collect();
+            let has_disk = |id: &&u64| members.get(id).and_then(sync_policy).is_some();
+            let on_disks = voters.iter().filter(has_disk).count();
+            voters.iter().any(|id| servers_in_memory.contains(id)) && 2 * on_disks <= voters.len()
         };
         let partitions = (0..).zip(&status.partitions);
         let at_risk = partitions.filter(|(_, partition)| is_at_risk(partition));

@@ -88,11 +88,20 @@ fn a_cluster_in_memory_takes_any_server_and_its_status_names_partitions_without_
     let shown = || admin(&["--hosts", &host, "status"]);
     assert!(!shown().contains("disks"));
     let _on_disk = join(first.address, &["--data-dir", &disk("second")]);
-    let _in_memory = join(first.address, &[]);
+    let in_memory = join(first.address, &[]);
     until(first.address, "a whole cluster", is_whole);
-    wait_until("the status never names the partitions", || {
+    let names_the_partitions = || {
         let shown = shown();
         shown.contains("4 partitions without a majority on disks")
             && shown.contains("no majority on disks: partitions 0, 1, 2, 3.")
-    });
+    };
+    wait_until(
+        "the status never names the partitions",
+        names_the_partitions,
+    );
+    kill(in_memory);
+    wait_until(
+        "a silent member counts as one with a disk",
+        names_the_partitions,
+    );
 }

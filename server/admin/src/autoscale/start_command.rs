@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 use std::slice;
+use std::time::Duration;
 
+use batchkv_cli::value_parsers::seconds;
 use batchkv_protocol::ClusterStatus;
 
 use super::up;
@@ -36,7 +38,7 @@ impl StartCommand {
         }
         // No cluster refuses a server that is as durable as its most durable member.
         let policies = members.iter().filter_map(sync_policy);
-        if let Some(sync) = policies.max_by_key(|policy| (*policy == "always", *policy != "none"))
+        if let Some(sync) = policies.min_by_key(|policy| unsynced_time(policy))
             && !self.may_name_a_directory()
         {
             flags
@@ -52,9 +54,30 @@ impl StartCommand {
     }
 }
 
+/// How long an acknowledged write may stay unsynced under this `--sync`.
+fn unsynced_time(policy: &str) -> Duration {
+    match policy.strip_prefix("interval:") {
+        Some(time) => seconds(Duration::ZERO, Duration::MAX)(time).unwrap_or(Duration::MAX),
+        None if policy == "always" => Duration::ZERO,
+        None => Duration::MAX,
+    }
+}
+
 /// A relative path. Its number exceeds every member's id, so no member uses it. The directory of a drained server may be reused.
 fn new_directory(cluster: &ClusterStatus) -> String {
     let highest_id = cluster.servers.iter().map(|server| server.id).max();
     let number = highest_id.unwrap_or(0) + 1;
     format!("batchkv-data/{}-{number}", cluster_id(cluster.cluster))
+}
+
+#[test]
+fn sync_policies_are_ordered_by_the_time_that_a_write_stays_unsynced() {
+    let policies = [
+        "always",
+        "interval:10ms",
+        "interval:1.5s",
+        "interval:10s",
+        "none",
+    ];
+    assert!(policies.map(unsynced_time).is_sorted_by(|a, b| a < b));
 }
