@@ -24,15 +24,20 @@ SHORT = ("--records", "100", "--operations", "100", "--tasks", "2", "--batch-siz
 FINDING = "that no benchmark wrote; the first is the key"
 EVICTION = "the store evicts records when it is full"
 ONE_AT_RISK = "up to 1 of its records"
+NO_STATISTICS = "did not tell what it holds"
 CACHE = ("--max-memory", "64MiB", "--when-full", "evict")
 OVERFILLING = ("--cache", "--records", "2000", "--value-bytes", "50000")
 FILLING = ("--chooser", "uniform", "--operations", "4000")
 TINY = ("--key-prefix", "tiny:", "--value-bytes", "50000", "--records", "2")
 
 
+def finished(*words: str) -> subprocess.CompletedProcess:
+    return subprocess.run([CLIENT, *SHORT, *words], input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+
+
 def refusal(*words: str) -> str:
     """The error output of a run without a terminal that refuses to start. It is empty if the run succeeds."""
-    done = subprocess.run([CLIENT, *SHORT, *words], input="", capture_output=True, text=True, timeout=RUN_SECS_MAX, check=False)
+    done = finished(*words)
     assert done.returncode == (2 if FINDING in done.stderr or EVICTION in done.stderr else 0), done.stdout + done.stderr
     return done.stderr
 
@@ -419,8 +424,64 @@ def test_a_failed_question_does_not_turn_the_eviction_guard_off(tmp_path: Path) 
             assert refusal("--target", f"redis://{proxy}") == ""
     with store(MEMCACHED, tmp_path) as address, load_balancer([address], hangs_up_at=lambda data: b"stats slabs" in data) as proxy:
         words = ("--target", f"memcached://{proxy}")
-        assert "did not tell how full it is" in run("batchkv-client", *SHORT, *words, code=1)
+        assert NO_STATISTICS in run("batchkv-client", *SHORT, *words, code=1)
         assert refusal(*words, "--overwrite") == ""
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("evicts", [True, False])
+def test_a_store_without_spare_connections_keeps_its_records(tmp_path: Path, evicts: bool) -> None:
+    command = f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru" if evicts else REDIS
+    with store(command, tmp_path) as address, load_balancer([address], hangs_up_at=lambda _: True) as broken:
+        redis = ("redis-cli", "-u", f"redis://{address}")
+        subprocess.run([*redis, "SET", "session", "mine"], check=True)
+        errors = []
+        for working_connections in range(100):
+            with load_balancer(working_connections * [address] + 100 * [broken]) as proxy:
+                done = finished("--target", f"redis://{proxy}", *OVERFILLING, *FILLING)
+            assert subprocess.check_output([*redis, "GET", "session"]) == b"mine\n", working_connections
+            if done.returncode != 1:
+                break
+            errors.append(done.stderr)
+    assert done.returncode == (2 if evicts else 0), done.stderr
+    # Only a cache needs a connection beyond those of the workers.
+    assert (NO_STATISTICS in errors[-1]) == evicts
+
+
+def test_a_batchkv_without_spare_connections_keeps_its_records(servers: Servers) -> None:
+    server = servers.start(*CACHE)
+    server.ask("SET", "session", "mine")
+    errors = []
+    with load_balancer([server.host], hangs_up_at=lambda _: True) as broken:
+        for working_connections in range(100):
+            with load_balancer(working_connections * [server.host] + 100 * [broken]) as proxy:
+                done = finished("--hosts", proxy, *OVERFILLING, *FILLING)
+            if done.returncode != 1:
+                break
+            errors.append(done.stderr)
+    assert ONE_AT_RISK in done.stderr and NO_STATISTICS in errors[-1]
+
+
+@pytest.mark.full
+def test_records_that_expire_during_the_survey_hide_no_other_record(tmp_path: Path) -> None:
+    with store(f"{REDIS} --maxmemory 32mb --maxmemory-policy allkeys-lru", tmp_path) as address:
+        redis = ("redis-cli", "-u", f"redis://{address}")
+        assert refusal("--target", f"redis://{address}", "--value-bytes", "50000", "--ttl", "1h") == ""
+        assert refusal("--target", f"redis://{address}", *OVERFILLING, "--operations", "1", "--warmup-secs", "0", "--ttl", "1h") == ""
+        subprocess.run([*redis, "SET", "session", "mine"], check=True)
+        has_read_last_key = False
+
+        def expire_before_the_second_count(data: bytes) -> bool:
+            nonlocal has_read_last_key
+            has_read_last_key |= b"\r\n1999\r\n" in data and b"GETRANGE" not in data
+            if has_read_last_key and b"INFO" in data:
+                subprocess.run([*redis, "PEXPIRE", "17", "1"], check=True)
+                wait_until("the expiry", lambda: subprocess.check_output([*redis, "EXISTS", "17"]) == b"0\n")
+            return False
+
+        with load_balancer([address], hangs_up_at=expire_before_the_second_count) as proxy:
+            assert ONE_AT_RISK in refusal("--target", f"redis://{proxy}", *OVERFILLING)
+        assert subprocess.check_output([*redis, "EXISTS", "17"]) == b"0\n"
 
 
 @pytest.mark.full

@@ -49,7 +49,9 @@ pub struct SampledRecord {
 pub struct CacheUsage {
     /// Its records, in all databases.
     pub records: u64,
-    /// Whether some of them are in another database than the run's.
+    /// The records that it has removed after their expiry time, since its start. It is 0 if the store does not tell.
+    pub expired: u64,
+    /// Whether some of its records are in another database than the run's.
     pub has_other_databases: bool,
     /// The memory that it can fill without the risk of an eviction.
     pub free_bytes: u64,
@@ -67,6 +69,7 @@ impl CacheUsage {
         let safe_bytes = max_bytes / 4 * 3;
         Self {
             records,
+            expired: 0,
             has_other_databases: false,
             free_bytes: safe_bytes.saturating_sub(used_bytes),
             counts_buffers: false,
@@ -83,6 +86,7 @@ impl Contents {
         let free_bytes_min = caches.iter().map(|it| it.free_bytes).min();
         let cache = free_bytes_min.map(|free_bytes| CacheUsage {
             records: caches.iter().map(|it| it.records).sum(),
+            expired: caches.iter().map(|it| it.expired).sum(),
             has_other_databases: caches.iter().any(|it| it.has_other_databases),
             free_bytes: free_bytes.saturating_mul(caches.len() as u64),
             counts_buffers: caches.iter().any(|it| it.counts_buffers),

@@ -98,14 +98,8 @@ pub(crate) async fn check<P: StoreProtocol>(
 pub(crate) async fn contents<P: StoreProtocol>(
     target: Arc<TargetState>,
 ) -> Result<Contents, Fault> {
-    let connections = match target.access.open_or_search::<P>().await {
-        Ok(connections) => connections,
-        Err(fault) if target.removed().is_some() => return Err(fault),
-        // This store is not known to evict, so the check is skipped. If it is unreachable, the workers will report that.
-        Err(_) => return Ok(Contents::default()),
-    };
     let mut servers = Vec::new();
-    for mut server in connections {
+    for mut server in target.access.open_or_search::<P>().await? {
         let question = server.protocol.contents(&mut server.stream);
         let Ok(answer) = timeout(CONTENTS_TIME_MAX, question).await else {
             let secs = CONTENTS_TIME_MAX.as_secs();

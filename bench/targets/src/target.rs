@@ -123,7 +123,7 @@ impl Target {
     /// What the store's servers hold.
     ///
     /// # Errors
-    /// When a server does not send its statistics in time, or a store that counts evictions takes no connection.
+    /// When a server takes no connection, or does not send its statistics in time.
     pub async fn contents(&self) -> Result<Contents, Fault> {
         (self.address.kind.contents)(Arc::clone(&self.state)).await
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_client::Credentials;
-use batchkv_protocol::operator::MemberRole;
 use batchkv_protocol::{ClusterStatus, FullStatus};
 use batchkv_report::formats::busiest_threads::BusiestThread;
 use batchkv_report::formats::nodes::Role;
@@ -13,11 +12,12 @@ use batchkv_report::formats::server_report::ServerReport;
 use batchkv_report::measurement::clock_offset::{Offset, Rate};
 use batchkv_report::measurement::counts::Kinds;
 use batchkv_report::verdict::Delays;
-use batchkv_targets::{CacheUsage, Contents, Target};
+use batchkv_targets::{Contents, Target};
 use batchkv_telemetry::{Container, ThreadTimes, machine};
 
 use super::delay_samples::DelaySampler;
-use super::status::{self, ServerStatus, StatusLines, busiest, is_own};
+use super::native_contents::native_contents;
+use super::status::{self, NoStatus, ServerStatus, StatusLines, busiest, is_own};
 use crate::clock::unix_secs;
 use crate::command::config::Config;
 use crate::load::control::WORKER_NAME;
@@ -45,8 +45,7 @@ struct ObservedServer {
     target: Option<Target>,
     /// Whether the address belongs to this machine.
     is_own: bool,
-    /// `None` if the server does not answer status requests.
-    lines: Option<StatusLines>,
+    lines: Result<StatusLines, NoStatus>,
     /// Set when the server answers on a new connection.
     may_be_new_process: bool,
 }
@@ -77,7 +76,7 @@ impl Snapshots {
         for (place, mut host) in registry.addresses().into_iter().enumerate() {
             let target = config.targets.get(place);
             let mut lines = status::open(&host, target, client_id, &self.credentials).await;
-            if let Some(opened) = &lines
+            if let Ok(opened) = &lines
                 && let Some(address) =
                     registry.corrected_address(place, opened.quick.hello().server_index)
             {
@@ -110,7 +109,7 @@ impl Snapshots {
             () = limit => {}
         }
         for server in &mut self.servers[sample.servers.len()..] {
-            server.lines = None;
+            server.lines = Err(NoStatus::Unreachable);
             sample.servers.push(None);
         }
         self.looks.push(sample);
@@ -127,13 +126,13 @@ impl Snapshots {
         } in &mut self.servers
         {
             let mut said = None;
-            if let Some(asked) = lines {
+            if let Ok(asked) = lines {
                 said = status::status(asked).await;
                 if said.is_none() {
                     self.has_reconnected = true;
                     *lines = status::open(host, target.as_ref(), self.client_id, &self.credentials)
                         .await;
-                    if let Some(asked) = lines {
+                    if let Ok(asked) = lines {
                         said = status::status(asked).await;
                         *may_be_new_process = true;
                     }
@@ -149,7 +148,7 @@ impl Snapshots {
         self.delay_sampler.start("the client", None, secs);
         let servers = self.servers.iter().filter(|_| config.position.client == 0);
         for server in servers {
-            if let Some(lines) = &server.lines {
+            if let Ok(lines) = &server.lines {
                 self.delay_sampler
                     .start(&server.host, Some(Arc::clone(&lines.quick)), secs);
             }
@@ -178,7 +177,7 @@ impl Snapshots {
     async fn totals(&self) -> Option<Kinds> {
         let mut sum = Kinds::default();
         for (server, first) in self.servers.iter().zip(&self.looks.first()?.servers) {
-            let last = status::status(server.lines.as_ref()?).await?;
+            let last = status::status(server.lines.as_ref().ok()?).await?;
             sum.add(&last.executed_since(first.as_ref()?)?);
         }
         Some(sum)
@@ -308,39 +307,26 @@ impl Snapshots {
     }
 
     /// What batchkv's servers held at the first look.
-    pub(crate) fn first_contents(&self) -> Contents {
+    ///
+    /// # Errors
+    /// The address of a server that has failed to answer. In a cluster, any member that answers is enough.
+    pub(crate) fn first_contents(&self) -> Result<Contents, &str> {
         let Some(look) = self.looks.first() else {
-            return Contents::default();
+            return Ok(Contents::default());
         };
-        let of_server = |status: &Option<ServerStatus>| {
-            let state = status.as_ref()?.store_state.as_ref()?;
-            let used_bytes = state.memory_bytes;
-            let usage =
-                |free_bytes| CacheUsage::new(state.records, used_bytes, used_bytes + free_bytes);
-            Some(Contents {
-                first_keys: (state.records == 0).then(Vec::new),
-                cache: state.bytes_until_eviction.map(usage),
-                ..Contents::default()
-            })
-        };
-        let servers = look
-            .servers
-            .iter()
-            .map(|status| of_server(status).unwrap_or_default());
-        let mut contents = Contents::of_servers(servers.collect());
-        // Each record of a cluster counts on several servers.
-        let answered: Vec<_> = look.servers.iter().flatten().collect();
-        if let Some(cluster) = answered
-            .iter()
-            .find_map(|status| status.told.cluster.as_ref())
-            && let Some(cache) = &mut contents.cache
-        {
-            cache.records = cache
-                .records
-                .div_ceil(reported_replicas_min(cluster, answered.len()));
-            cache.free_bytes /= u64::from(cluster.replicas).clamp(1, answered.len() as u64);
+        let mut silent = None;
+        let mut has_member = false;
+        for (server, status) in self.servers.iter().zip(&look.servers) {
+            if let Some(status) = status.as_ref().filter(|it| it.has_details) {
+                has_member |= status.told.cluster.is_some();
+            } else if !matches!(server.lines, Err(NoStatus::Unsupported)) {
+                silent = Some(server.host.as_str());
+            }
         }
-        contents
+        match silent {
+            Some(host) if !has_member => Err(host),
+            _ => Ok(native_contents(&look.servers)),
+        }
     }
 
     /// The first report of each server; `None` unless all servers answered.
@@ -350,16 +336,6 @@ impl Snapshots {
             .map(|said| Some(&said.as_ref()?.told.full))
             .collect()
     }
-}
-
-/// A lower bound on the copies of each record that the `answered` servers hold. The silent servers may hold the others.
-fn reported_replicas_min(cluster: &ClusterStatus, answered: usize) -> u64 {
-    let voters = cluster.partitions.iter().map(|partition| {
-        let members = partition.group.members.iter();
-        members.filter(|it| it.role == MemberRole::Voter).count()
-    });
-    let silent = cluster.servers.len().saturating_sub(answered);
-    voters.min().unwrap_or(0).saturating_sub(silent).max(1) as u64
 }
 
 #[cfg(test)]
@@ -373,7 +349,7 @@ mod tests {
 
     async fn observed(host: &str) -> ObservedServer {
         let lines = status::open(host, None, [0; 16], &Credentials::default()).await;
-        assert!(lines.is_some());
+        assert!(lines.is_ok());
         ObservedServer {
             host: host.to_owned(),
             target: None,
@@ -421,7 +397,7 @@ mod tests {
         assert!(reconnection.is_some());
         let has_status = snapshots.looks[0].servers.iter().map(Option::is_some);
         assert_eq!(Vec::from_iter(has_status), [true, false]);
-        let is_asked_again = snapshots.servers.iter().map(|it| it.lines.is_some());
+        let is_asked_again = snapshots.servers.iter().map(|it| it.lines.is_ok());
         assert_eq!(Vec::from_iter(is_asked_again), [true, false]);
     }
 }

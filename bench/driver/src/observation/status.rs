@@ -44,6 +44,8 @@ pub(super) struct ServerStatus {
     /// When it was requested, by the client's clock.
     asked_secs: f64,
     pub(super) told: DetailedStatus,
+    /// Whether the server has answered the request for the next two fields.
+    pub(super) has_details: bool,
     /// `None` if the server does not name its threads.
     threads: Option<ThreadTimes>,
     /// Only batchkv's own protocol tells it.
@@ -65,13 +67,22 @@ pub(super) async fn is_own(address: &str) -> bool {
     false
 }
 
-/// Connects as client `client_id`; `None` when the server does not support status requests, which is no fault.
+/// Why there is no connection for status requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NoStatus {
+    /// The server does not support status requests, which is no fault.
+    Unsupported,
+    /// The connection has failed, or the server has not answered in time.
+    Unreachable,
+}
+
+/// Connects as client `client_id`.
 pub(super) async fn open(
     address: &str,
     target: Option<&Target>,
     client_id: [u8; 16],
     credentials: &Credentials,
-) -> Option<StatusLines> {
+) -> Result<StatusLines, NoStatus> {
     let options = ConnectOptions {
         connect_time: ANSWER_TIME,
         client_id: Some(client_id),
@@ -82,33 +93,32 @@ pub(super) async fn open(
     let first = match target {
         Some(target) => {
             let (pipe, _member) = target.connect(client_id);
-            greet_over_pipe(pipe, address, &options).await.ok()?
+            greet_over_pipe(pipe, address, &options).await
         }
-        None => greet(
-            address,
-            &ConnectOptions {
+        None => {
+            let with_thread_times = ConnectOptions {
                 thread_times: true,
                 ..options.clone()
-            },
-        )
-        .await
-        .ok()?,
+            };
+            greet(address, &with_thread_times).await
+        }
     };
+    let first = first.or(Err(NoStatus::Unreachable))?;
     let features = first.hello().features;
     if features & FEATURE_STATUS == 0 {
-        return None;
+        return Err(NoStatus::Unsupported);
     }
     // The first connection serves for both if a full server refuses the second, or a load balancer leads it to another server.
     if features & FEATURE_THREAD_TIMES != 0
         && let Ok(second) = greet(address, &options).await
         && second.hello().server_index == first.hello().server_index
     {
-        return Some(StatusLines {
+        return Ok(StatusLines {
             quick: Arc::new(start(second)),
             threads: Some(start(first)),
         });
     }
-    Some(StatusLines {
+    Ok(StatusLines {
         quick: Arc::new(start(first)),
         threads: None,
     })
@@ -141,9 +151,11 @@ pub(super) async fn status(lines: &StatusLines) -> Option<ServerStatus> {
     };
     let mut last = timeout(ANSWER_TIME, readings).await.ok().flatten()?;
     let details = match &lines.threads {
-        Some(line) => ask_details(line).await.unwrap_or_default(),
-        None => last.told.clone(),
+        Some(line) => ask_details(line).await,
+        None => Some(last.told.clone()),
     };
+    last.has_details = details.is_some();
+    let details = details.unwrap_or_default();
     let mut settings = details.settings.iter();
     let thread_times = settings.find(|(name, _)| name == THREAD_TIMES_SETTING);
     last.threads = thread_times.map(|(_, text)| ThreadTimes::from_text(text));

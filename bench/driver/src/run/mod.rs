@@ -26,6 +26,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use batchkv_report::formats::results::Results;
 use batchkv_report::verdict::MISSES_A_CLIENT;
+use batchkv_targets::Contents;
 use batchkv_telemetry::metrics;
 use batchkv_version::{COMMIT, VERSION};
 use tokio::net::TcpListener;
@@ -158,6 +159,8 @@ struct Run {
     /// The first flag that does not fit the servers.
     wrong_flag: Option<ConfigError>,
     user_records: UserRecords,
+    /// What a running store held before the workers connected.
+    early_contents: Option<Contents>,
     /// The user has given up the store's records, by `--overwrite` or at the terminal.
     has_consent: bool,
     /// The client has abandoned its requests. Later failures follow from that.
@@ -195,6 +198,7 @@ impl Run {
             done: 0,
             wrong_flag: None,
             user_records: UserRecords::default(),
+            early_contents: None,
             has_consent: config.overwrite == Overwrite::Always,
             has_aborted: false,
             abandon_at: None,

@@ -61,7 +61,10 @@ impl Run {
         if !is_running_store || self.has_consent {
             return Ok(());
         }
-        match refusal_of_reads(&self.config.spec, &self.contents().await?) {
+        let contents = self.contents().await?;
+        let refusal = refusal_of_reads(&self.config.spec, &contents);
+        self.early_contents = Some(contents);
+        match refusal {
             Some(refusal) => self.ask_for_consent(refusal).await,
             None => Ok(()),
         }
@@ -143,7 +146,7 @@ impl Run {
         Ok(Some(OverwriteRefused { finding, cure }))
     }
 
-    /// Counts the records that no benchmark is known to have written, if there are any and the run may overfill this `cache`.
+    /// Counts the records of `cache` that no benchmark is known to have written. `cache` is `None` if the run fits into it.
     /// Each client passes the same barriers, also one without a `survey`.
     async fn records_at_risk_of_eviction(
         &mut self,
@@ -181,14 +184,20 @@ impl Run {
         let Some(of_benchmark) = self.sum_over_clients(self.user_records.of_benchmark).await else {
             return Ok(None);
         };
-        // The survey's reads remove expired records, and its buffers make a full Redis evict. So the store counts its records again.
         let records = match cache {
-            Some(before) => self.contents().await?.cache.unwrap_or(before).records,
+            Some(before) => self.records_after_survey(before).await?,
             None => 0,
         };
         let others = records.saturating_sub(of_benchmark);
         let others = self.reduce_over_clients(others, u64::max).await;
         Ok(others.filter(|others| *others > 0))
+    }
+
+    /// Counts the cache's records again, because the survey's buffers make a full Redis evict. batchkv's own protocol keeps its first count.
+    /// Records that have expired meanwhile still count. The survey may have recognised them, and each would then hide a user's record.
+    async fn records_after_survey(&self, before: CacheUsage) -> anyhow::Result<u64> {
+        let after = self.contents().await?.cache.unwrap_or(before);
+        Ok(after.records + after.expired.saturating_sub(before.expired))
     }
 
     async fn sum_over_clients(&mut self, own: u64) -> Option<u64> {

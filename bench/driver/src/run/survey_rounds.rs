@@ -2,6 +2,7 @@
 //!
 //! Inserts have no last key. Each client reads ahead for its own inserts, and its workers then insert nothing beyond those keys.
 
+use std::fmt::Display;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -127,7 +128,11 @@ impl Run {
     }
 
     /// A store that the launcher has started is new, unless it shows a record, for example from its files.
-    async fn contents_unless_new(&self) -> anyhow::Result<Option<Contents>> {
+    async fn contents_unless_new(&mut self) -> anyhow::Result<Option<Contents>> {
+        // The workers may have taken the store's last connections. So only a cache is asked again, because their buffers use its memory.
+        if let Some(contents) = self.early_contents.take_if(|it| it.cache.is_none()) {
+            return Ok(Some(contents));
+        }
         if self.config.started_store.is_none() {
             return self.contents().await.map(Some);
         }
@@ -145,18 +150,21 @@ impl Run {
     /// # Errors
     /// When a store fails to send its statistics.
     pub(super) async fn contents(&self) -> anyhow::Result<Contents> {
+        let failure = |store: &dyn Display, cause: &dyn Display| {
+            anyhow!(
+                "{store} did not tell what it holds: {cause}. The benchmark did not start, because it might destroy your records. \
+                 Try again, or accept that risk with --overwrite"
+            )
+        };
         if !self.config.has_targets() {
-            return Ok(self.outcome.snapshots.first_contents());
+            let cause = "it has not answered a status request, perhaps because it has reached its --max-connections";
+            let contents = self.outcome.snapshots.first_contents();
+            return contents.map_err(|host| failure(&host, &cause));
         }
         let mut servers = Vec::new();
         for target in &self.config.targets {
-            let failure = |fault| {
-                anyhow!(
-                    "{target} did not tell how full it is: {fault}. The benchmark did not start, because it might make the store \
-                     evict your records. Try again, or accept that risk with --overwrite"
-                )
-            };
-            servers.push(target.contents().await.map_err(failure)?);
+            let contents = target.contents().await;
+            servers.push(contents.map_err(|fault| failure(target, &fault))?);
         }
         Ok(Contents::of_servers(servers))
     }
@@ -198,8 +206,9 @@ impl Run {
         end
     }
 
-    /// Reads this client's share of `records`, unless a finding or the time limit comes first. Returns the first record that was not
-    /// read. A round's number of keys is a multiple of the number of clients, so each client reads the keys that it will insert.
+    /// Reads this client's share of `records`, unless a finding or the time limit comes first. Returns the first unread record.
+    ///
+    /// With n clients, each one reads and inserts every nth record. A round has a multiple of n keys, so the two shares stay the same.
     async fn read_in_rounds(&mut self, records: Range<u64>, time_limit: Option<Duration>) -> u64 {
         let began = Instant::now();
         let clients = u64::from(self.config.position.clients);

@@ -248,6 +248,10 @@ impl StoreProtocol for Memcached {
         let usage = || {
             let used_bytes = number("total_malloced").or(number("bytes"))?;
             Some(CacheUsage {
+                expired: ["reclaimed", "crawler_reclaimed"]
+                    .into_iter()
+                    .filter_map(number)
+                    .sum(),
                 page_bytes: u64::from(has_slabs) * SLAB_PAGE_BYTES,
                 ..CacheUsage::new(number("curr_items")?, used_bytes, number("limit_maxbytes")?)
             })

@@ -92,6 +92,7 @@ fn cache_usage(info: &BTreeMap<&str, &str>, database: u32) -> Option<CacheUsage>
     let records = info.values().filter_map(keys).sum();
     let own_records = info.get(format!("db{database}").as_str()).and_then(keys);
     Some(CacheUsage {
+        expired: number("expired_keys").unwrap_or(0),
         has_other_databases: records > own_records.unwrap_or(0),
         counts_buffers: !info.contains_key("batchkv_version"),
         ..CacheUsage::new(records, number("used_memory")?, max_bytes)
