@@ -380,7 +380,7 @@ impl<G: PartitionGroup> GroupSender<G> {
         lock(&self.in_flight).groups.remove(&number);
     }
 
-    /// Has the connections of these partitions' groups in flight aborted, unless their answers arrive within `CHECK_TIME`.
+    /// Shortens the timeout of these partitions' groups in flight to `CHECK_TIME`. A timeout aborts the group's connection.
     pub(super) fn abort_unless_answered_soon(&self, partitions: impl Iterator<Item = u32>) {
         let partitions: BTreeSet<u32> = partitions.collect();
         let limit = Instant::now() + CHECK_TIME;

@@ -214,7 +214,7 @@ impl PartitionGroup for SharedGroup {
         self.parts.iter().any(|part| part.due.is_wanted())
     }
 
-    /// The least certain state among the callers of the group's batches.
+    /// The worst state among the callers of the group's batches: departed before uncertain, and uncertain before connected.
     fn caller_state(&self) -> CallerState {
         let states = self.parts.iter().map(|part| part.due.caller_state());
         states.fold(CallerState::Connected, Ord::max)

@@ -12,8 +12,11 @@ const VARIABLE_PREFIX: &str = "BATCHKV_PRIVATE_";
 pub fn command_line() -> Vec<OsString> {
     let private = |word: &OsString| {
         let name = word.to_str()?.strip_prefix('$')?;
-        name.starts_with(VARIABLE_PREFIX)
-            .then(|| env::var_os(name))?
+        if name.starts_with(VARIABLE_PREFIX) {
+            env::var_os(name)
+        } else {
+            None
+        }
     };
     env::args_os()
         .map(|word| private(&word).unwrap_or(word))

@@ -366,8 +366,8 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
         } = request;
         let dispatcher = Arc::clone(&self.dispatcher);
         let inbox = Arc::downgrade(&self.inbox);
-        // The caller counts as waiting while its inbox exists. A cancelled call of HTTP or gRPC drops the inbox with its pipeline.
-        // A Redis connection keeps its pipeline, and counts against the connection limit.
+        // The forwarder sends the batch only while the inbox exists. A cancelled HTTP or gRPC call drops its inbox,
+        // so clients that give up and retry cannot pile up forwarded batches.
         let caller = dispatcher.forwarder().caller(&self.inbox);
         tokio::spawn(async move {
             // The connection may have been closed for the memory of this batch.

@@ -29,7 +29,7 @@ impl TimeSlice {
     }
 }
 
-/// Runs `work` until it waits, and spawns the rest. So it ends even if its connection stalls or closes.
+/// Runs `work` until it waits, and spawns the rest, so that it proceeds while its connection stalls. The handle cancels that rest.
 pub(super) fn start(work: impl Future<Output = ()> + Send + 'static) -> Option<AbortHandle> {
     let mut work: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(work);
     let polled = work.as_mut().poll(&mut Context::from_waker(Waker::noop()));

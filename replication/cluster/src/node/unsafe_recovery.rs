@@ -55,7 +55,7 @@ impl ClusterView<'_> {
     }
 
     /// The partition's voters, from the first available source: the last leader, the live replica with the longest log, the directory.
-    /// The directory's servers do not count if all of them are alive and report no data.
+    /// There are no voters if all servers that the directory names are alive and empty, because the partition's data is then lost.
     pub(super) fn voters_of(&self, partition: u32) -> Vec<u64> {
         let Some(wanted) = self.directory.partitions().get(partition as usize) else {
             return Vec::new();

@@ -25,7 +25,8 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     /// Reads on for a moment, because the peer's close may follow the input that has arrived.
     #[cold]
     pub(super) async fn has_departed_after_input(&mut self) -> bool {
-        // Native clients close with a reset, which is not queued after the input. So only the pipelined Redis protocol waits.
+        // A native client that gives up a request resets its connection, and a reset does not wait for undelivered input.
+        // A Redis client's ordinary close does, so only that protocol needs the wait.
         if !P::IS_PIPELINED {
             return false;
         }
