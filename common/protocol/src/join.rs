@@ -2,7 +2,7 @@
 //! names.
 //!
 //! It connects as a peer. It may not know its cluster, its own id or the id of the other server, so all three are 0 in its
-//! hello. The hello's features have its [`DurabilityLevel`] and its [`LoginPolicy`].
+//! hello. The hello's features have its [`DurabilityLevel`], its [`LoginPolicy`] and its [`EvictionScope`].
 //! After the other server's hello it sends its request.
 //!
 //! ```text
@@ -18,7 +18,7 @@
 use crate::frame::Malformed;
 use crate::hello::Role;
 use crate::limits::ADDRESS_BYTES_MAX;
-use crate::{DurabilityLevel, LoginPolicy};
+use crate::{DurabilityLevel, EvictionScope, LoginPolicy};
 use std::time::Duration;
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -51,6 +51,9 @@ pub struct JoinRequest {
     /// It travels in the hello, for the same reason.
     #[wincode(skip)]
     pub logins: LoginPolicy,
+    /// It also travels in the hello.
+    #[wincode(skip)]
+    pub eviction: EvictionScope,
 }
 
 /// The purpose of a [`JoinRequest`].

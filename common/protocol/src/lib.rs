@@ -33,6 +33,7 @@ pub mod availability;
 pub mod buffer;
 pub mod control;
 mod durability_level;
+mod eviction_scope;
 pub mod frame;
 pub mod group_options;
 pub mod health;
@@ -65,6 +66,7 @@ pub use control::{
     Control, Counters, DetailedStatus, ErrorFrame, FullStatus, MapFrame, ServerAddress, Status,
 };
 pub use durability_level::DurabilityLevel;
+pub use eviction_scope::EvictionScope;
 pub use frame::Malformed;
 pub use group_options::{Ack, GroupOptions, Sequence};
 pub use hello::{ClientHello, Hello, Login, Role, ServerHello, ServerLimits};

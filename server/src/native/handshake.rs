@@ -12,8 +12,8 @@ use batchkv_protocol::control::{
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::store_state::STORE_STATE_SETTING;
 use batchkv_protocol::{
-    Control, DetailedStatus, DurabilityLevel, FullStatus, Hello, LoginPolicy, Role, SendBuffer,
-    ServerHello, ServerLimits, Status,
+    Control, DetailedStatus, DurabilityLevel, EvictionScope, FullStatus, Hello, LoginPolicy, Role,
+    SendBuffer, ServerHello, ServerLimits, Status,
 };
 use batchkv_telemetry::ThreadTimes;
 
@@ -62,9 +62,10 @@ pub struct ServerIdentity {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct HandshakeResult {
     pub(crate) role: Role,
-    /// Only a joining server sends its durability and its login policy.
+    /// Only a joining server sends its durability, its login policy and its eviction scope.
     pub(crate) durability: Option<DurabilityLevel>,
     pub(crate) logins: LoginPolicy,
+    pub(crate) eviction: EvictionScope,
     /// Answers may refer to earlier values.
     pub(crate) references: bool,
     /// Answer frames report the server's time.
@@ -107,6 +108,7 @@ impl ServerIdentity {
             role: hello.role,
             durability: DurabilityLevel::of_features(hello.features),
             logins: LoginPolicy::of_features(hello.features),
+            eviction: EvictionScope::of_features(hello.features),
             references: features & FEATURE_REFERENCES != 0,
             timed: features & FEATURE_SERVER_TIME != 0,
             maps: features & FEATURE_MAP != 0,

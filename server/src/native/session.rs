@@ -357,6 +357,7 @@ impl<R: Send + 'static> Session<R> {
                 if let Control::JoinRequest(request) = &mut question {
                     request.durability = greeted.durability;
                     request.logins = greeted.logins;
+                    request.eviction = greeted.eviction;
                 }
                 let admin_api = admin_api.filter(|_| is_admin_request(greeted.role, &question));
                 let admin_api = admin_api.ok_or(ProtocolError::Unexpected)?;

@@ -211,6 +211,7 @@ async fn become_member<E: Exportable>(
             dead_after: membership.dead_after,
             move_bytes_per_second: membership.move_bytes_per_second,
             max_memory_bytes: config.max_memory_bytes,
+            eviction: config.eviction,
             container: Some(Box::new(OwnContainer(Container::here()))),
             workers: config.threads,
             durability: membership.durability.clone(),

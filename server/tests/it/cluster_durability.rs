@@ -105,3 +105,35 @@ fn a_cluster_in_memory_takes_any_server_and_its_status_names_partitions_without_
         names_the_partitions,
     );
 }
+
+#[test]
+#[ignore = "full tier"]
+fn a_cluster_refuses_a_new_server_that_evicts_more() {
+    let when_full = |policy| ["--max-memory", "64MiB", "--when-full", policy];
+    let keeping = found(&[]);
+    for policy in ["evict-expiring", "evict"] {
+        assert!(refusal(keeping.address, &when_full(policy)).contains("--when-full"));
+    }
+    let expiring = found(&when_full("evict-expiring"));
+    assert!(refusal(expiring.address, &when_full("evict")).contains("--when-full"));
+    let _same = join(expiring.address, &when_full("evict-expiring"));
+    let _refusing = join(expiring.address, &[]);
+    until(expiring.address, "a whole cluster", is_whole);
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_member_without_a_disk_may_restart_with_another_eviction_policy() {
+    let first = found(&[]);
+    let _second = join(first.address, &[]);
+    let seed = first.address.to_string();
+    let start = |address: &str, flags: &[&str]| {
+        Server::start(&[&["--cluster", "--join", &seed, "--listen", address], flags].concat())
+    };
+    let third = start(&exclusive_address(), &[]);
+    let address = third.address.to_string();
+    until(first.address, "a whole cluster", is_whole);
+    kill(third);
+    let _third = start(&address, &["--max-memory", "64MiB", "--when-full", "evict"]);
+    until(first.address, "a whole cluster", is_whole);
+}

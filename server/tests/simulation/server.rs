@@ -111,6 +111,7 @@ impl Server {
             dead_after: DEAD_TIME,
             move_bytes_per_second: None,
             max_memory_bytes,
+            eviction,
             container: None,
             workers: 2,
             durability,

@@ -9,6 +9,7 @@ fn request(address: &str) -> Control {
     Control::JoinRequest(JoinRequest {
         durability: None,
         logins: batchkv_protocol::LoginPolicy::default(),
+        eviction: batchkv_protocol::EvictionScope::default(),
         token: 7,
         address: address.to_owned(),
         peer_address: "h:2".to_owned(),

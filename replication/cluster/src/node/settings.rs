@@ -2,8 +2,9 @@
 
 use crate::state_machines::ContainerMemory;
 use batchkv_journal::{Durability, SyncPolicy};
-use batchkv_protocol::DurabilityLevel;
+use batchkv_protocol::{DurabilityLevel, EvictionScope};
 use batchkv_security::AccessControl;
+use batchkv_store::EvictionPolicy;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub struct NodeSettings {
     pub move_bytes_per_second: Option<u64>,
     /// The memory limit for records, from which those for logs and snapshots follow.
     pub max_memory_bytes: Option<u64>,
+    /// The records that this server evicts when it is full; `None`: it refuses puts.
+    pub eviction: Option<EvictionPolicy>,
     /// Snapshots wait while they would take the server beyond this container's memory.
     pub container: Option<Box<dyn ContainerMemory>>,
     /// Threads that apply entries.
@@ -45,6 +48,14 @@ pub struct NodeSettings {
 }
 
 impl NodeSettings {
+    pub(super) fn eviction_scope(&self) -> EvictionScope {
+        match self.eviction {
+            None => EvictionScope::Nothing,
+            Some(EvictionPolicy::Expiring) => EvictionScope::Expiring,
+            Some(EvictionPolicy::Any) => EvictionScope::Any,
+        }
+    }
+
     pub(super) fn durability_level(&self) -> DurabilityLevel {
         match self.durability.as_ref().map(|it| it.sync) {
             None => DurabilityLevel::Memory,

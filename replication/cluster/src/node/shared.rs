@@ -21,8 +21,8 @@ use crate::state_machines::{
     DirectoryMachine, DirectoryReceiver, ImportResources, PartitionSlots, ProposalContext, Workers,
 };
 use batchkv_consensus::{GroupHandle, Node as Consensus};
-use batchkv_protocol::ServerAddress;
 use batchkv_protocol::partition_map::Ownership;
+use batchkv_protocol::{EvictionScope, ServerAddress};
 use batchkv_security::AccessControl;
 use batchkv_store::Exportable;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,6 +93,7 @@ pub(super) struct NodeShared<E: Exportable, P: ProposalContext> {
     pub(super) awaits_name: AtomicBool,
     pub(super) disks: Arc<MemberDisks>,
     pub(super) durability: Mutex<MemberDurability>,
+    pub(super) eviction: EvictionScope,
     /// Snapshots that operators read.
     pub(super) snapshots: Snapshots,
     /// Partitions whose leadership an operator transferred away from this server, with the new leaders.

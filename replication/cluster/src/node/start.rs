@@ -38,6 +38,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
     let has_returned = restored.identity.is_some();
     let mut identity = joiner.identity(restored.identity);
     let durability = MemberDurability::new(identity.server, settings.durability_level());
+    let eviction = settings.eviction_scope();
     let (access, notice) = (&settings.access, &settings.notice);
     let mut peers = PeerLiveness::default();
     peers.cofounders = joiner.cofounders;
@@ -105,6 +106,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         awaits_name: AtomicBool::new(false),
         disks: Arc::new(MemberDisks::new(disk_state)),
         durability: Mutex::new(durability),
+        eviction,
         snapshots: Snapshots::new(settings.move_bytes_per_second),
         transferred: Mutex::default(),
         other_clusters: Mutex::default(),

@@ -212,7 +212,7 @@ impl Search {
 mod tests {
     use super::*;
     use crate::node::join::round::SeedAnswers;
-    use batchkv_protocol::LoginPolicy;
+    use batchkv_protocol::{EvictionScope, LoginPolicy};
 
     fn server(number: u128, intent: Intent) -> JoinRequest {
         JoinRequest {
@@ -223,6 +223,7 @@ mod tests {
             intent,
             durability: None,
             logins: LoginPolicy::Optional,
+            eviction: EvictionScope::Nothing,
         }
     }
 

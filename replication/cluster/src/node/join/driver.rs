@@ -16,8 +16,8 @@ use crate::placement::ServerState;
 use crate::state_machines::DirectoryMachine;
 use batchkv_consensus::{GroupHandle, ProposeError, Role};
 use batchkv_journal::notice;
+use batchkv_protocol::JoinRequest;
 use batchkv_protocol::join::Intent;
-use batchkv_protocol::{DurabilityLevel, JoinRequest};
 use batchkv_security::AccessControl;
 use batchkv_store::Exportable;
 use std::collections::BTreeMap;
@@ -45,7 +45,8 @@ pub(in crate::node) struct Joiner {
     /// The number of other servers that wait for this one to found the cluster.
     pub(in crate::node) cofounders: usize,
     arrival: ServerDescription,
-    durability: DurabilityLevel,
+    /// This server's request to join. Its other requests differ only in their intent.
+    join_request: JoinRequest,
     /// The cluster that this server creates, if any.
     new_cluster: Option<NewCluster>,
     access: AccessControl,
@@ -74,15 +75,24 @@ impl Joiner {
             peer_address: settings.peer_address.clone(),
             machine: settings.machine,
         };
-        let durability = settings.durability_level();
-        let candidate = Candidate::new(arrival.request(Intent::Join, durability, &settings.access));
+        let join_request = JoinRequest {
+            token: arrival.token,
+            address: arrival.address.clone(),
+            peer_address: arrival.peer_address.clone(),
+            machine: arrival.machine,
+            intent: Intent::Join,
+            durability: Some(settings.durability_level()),
+            logins: member_logins::policy(&settings.access),
+            eviction: settings.eviction_scope(),
+        };
+        let candidate = Candidate::new(join_request.clone());
         let mut joiner = Self {
             joined: JoinedCluster::default(),
             peers: BTreeMap::new(),
             seeds: settings.entry.seeds().to_vec(),
             cofounders: 0,
             arrival,
-            durability,
+            join_request,
             new_cluster: None,
             access: settings.access.clone(),
             notice: Arc::clone(&settings.notice),
@@ -198,8 +208,14 @@ impl Joiner {
     }
 
     async fn ask_seeds(&self, intent: Intent) -> Round {
-        let request = self.arrival.request(intent, self.durability, &self.access);
-        requests::ask_seeds(&self.seeds, &request, &self.access).await
+        requests::ask_seeds(&self.seeds, &self.request(intent), &self.access).await
+    }
+
+    fn request(&self, intent: Intent) -> JoinRequest {
+        JoinRequest {
+            intent,
+            ..self.join_request.clone()
+        }
     }
 
     /// The identity that the server stores: the `previous` one if it has returned, with its present addresses.
@@ -215,11 +231,7 @@ impl Joiner {
     /// The request with which this member reports its addresses to the others.
     pub(in crate::node) fn return_request(&self) -> JoinRequest {
         let (cluster, server) = (self.joined.cluster, self.joined.server);
-        self.arrival.request(
-            Intent::Return { cluster, server },
-            self.durability,
-            &self.access,
-        )
+        self.request(Intent::Return { cluster, server })
     }
 
     /// Bootstraps the directory's group and the cluster, if this server is to create one.
@@ -331,25 +343,5 @@ impl NewCluster {
             replicas,
             advice,
         }))
-    }
-}
-
-impl ServerDescription {
-    /// The description as a request to another server.
-    fn request(
-        &self,
-        intent: Intent,
-        durability: DurabilityLevel,
-        access: &AccessControl,
-    ) -> JoinRequest {
-        JoinRequest {
-            token: self.token,
-            address: self.address.clone(),
-            peer_address: self.peer_address.clone(),
-            machine: self.machine,
-            intent,
-            durability: Some(durability),
-            logins: member_logins::policy(access),
-        }
     }
 }

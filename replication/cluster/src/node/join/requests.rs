@@ -17,6 +17,7 @@ use batchkv_security::AccessControl;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -158,9 +159,17 @@ async fn ask_with_redirects(
             break;
         };
         let next = at_any_address(address, |address| ask(address, request, access));
-        answer = next.await.unwrap_or_else(|error| JoinAnswer::Wait {
-            reason: format!("it redirects to {address}: {error}"),
-        });
+        let wait = |cause: &dyn Display| JoinAnswer::Wait {
+            reason: format!("it redirects to {address}: {cause}"),
+        };
+        answer = match next.await {
+            // Only a member redirects, so a cluster exists. These answers would let this server found a second one.
+            Ok(JoinAnswer::NoCluster | JoinAnswer::Yourself) => {
+                wait(&"that server is no longer a member")
+            }
+            Ok(answer) => answer,
+            Err(error) => wait(&error),
+        };
     }
     Ok(answer)
 }
@@ -171,7 +180,7 @@ async fn ask(address: SocketAddr, request: &JoinRequest, access: &AccessControl)
         let durability = request.durability.map_or(0, DurabilityLevel::features);
         let hello = Hello::new(
             NEWCOMER,
-            FEATURE_UPDATES | durability | request.logins.features(),
+            FEATURE_UPDATES | durability | request.logins.features() | request.eviction.features(),
         );
         exchange(stream, hello, Control::JoinRequest(request.clone())).await
     };
