@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
+from logged_servers import LONE_MEMBER, Servers
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, SHORT, programs_absent, run
 from test_cluster import server as member
 from test_cluster import until
@@ -199,6 +200,24 @@ def test_a_resumed_restore_keeps_records_whose_versions_are_below_the_backups(tm
         assert put("kept", "mine", address) < FIRST_VERSION
         run("batchkv-admin", "--hosts", address, "restore", backup_under_load(tmp_path / "backup"), "--resume")
         assert records(address) == {"kept": "mine", "changed": "new", "back": "new"}
+
+
+@pytest.mark.parametrize("is_of_cluster", [True, False])
+def test_a_restore_into_a_cache_evicts_nothing_without_consent(servers: Servers, tmp_path: Path, is_of_cluster: bool) -> None:
+    source = servers.start(*(("--cluster", "--bootstrap", "--replicas", 1) if is_of_cluster else ("--data-dir", tmp_path / "data")))
+    source.pipeline(f"SET k{number} {2000 * 'v'}" for number in range(10_000))
+    backup = tmp_path / "backup"
+    run("batchkv-admin", *(("--hosts", source.host, "backup") if is_of_cluster else ("backup", tmp_path / "data")), backup)
+    large = servers.start(*LONE_MEMBER, "--max-memory", "64MiB", "--when-full", "evict")
+    assert run("batchkv-admin", "--hosts", large.host, "restore", backup).startswith("10000 records restored")
+    assert large.ask("DBSIZE") == b":10000\r\n"
+    small = servers.three("--partitions", 2, "--max-memory", "16MiB", "--when-full", "evict")[0]
+    newer = [f"newer{number}" for number in range(300)]
+    small.pipeline(f"SET {key} mine" for key in newer)
+    resume = ("batchkv-admin", "--hosts", small.host, "restore", backup, "--resume")
+    assert "--accept-data-loss" in run(*resume, code=1)
+    assert small.ask("EXISTS", *newer) == b":300\r\n" and int(small.ask("DBSIZE")[1:]) > 2000
+    assert "restored" in run(*resume, "--accept-data-loss")
 
 
 def is_spread(status: dict) -> bool:

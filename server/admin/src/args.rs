@@ -184,6 +184,9 @@ pub(crate) enum Command {
         /// cluster that already has records is refused.
         #[arg(long)]
         resume: bool,
+        /// Lets a cluster whose --when-full evicts delete records for the restore. Without this flag, the restore stops before that.
+        #[arg(long)]
+        accept_data_loss: bool,
     },
 }
 

@@ -98,7 +98,11 @@ fn run(args: &Args) -> anyhow::Result<String> {
             Some(directory) => data_dir::backup(directory, to),
             None => backup::take(&args.hosts, to),
         },
-        Command::Restore { directory, resume } => restore::restore(directory, &args.hosts, *resume),
+        Command::Restore {
+            directory,
+            resume,
+            accept_data_loss,
+        } => restore::restore(directory, &args.hosts, *resume, *accept_data_loss),
         Command::Status { json, wait } => show_status(&args.hosts, *json, *wait),
         Command::Transfer { partition, server } => {
             let ((link, to), partition) = (named(server)?, *partition);

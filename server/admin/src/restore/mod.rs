@@ -6,10 +6,12 @@
 //!    clients may write meanwhile. Versions cannot decide which record is newer, because those of two clusters are unrelated.
 //! 4. Clients' sessions are not restored: the outcome of operations that the lost cluster did not answer stays unknown.
 
+mod eviction_guard;
 mod last_parts;
 mod single_server;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, bail};
@@ -26,6 +28,7 @@ use crate::admin_connection;
 use crate::backup::{Backup, persist, snapshot_path};
 use crate::snapshot_file::SnapshotFile;
 use crate::text_output::{cluster_id, counted};
+use eviction_guard::EvictionGuard;
 use last_parts::LastParts;
 
 /// The most files that are restored at the same time: the writes of one partition are sequential.
@@ -35,8 +38,19 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two attempts.
 const TRY_TIME: Duration = Duration::from_millis(500);
 
+/// The cluster that receives the records.
+struct Destination {
+    client: Client,
+    eviction_guard: Option<EvictionGuard>,
+}
+
 /// Puts the records of the backup in `from` into the cluster. Returns a closing message.
-pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::Result<String> {
+pub(crate) fn restore(
+    from: &Path,
+    hosts: &[String],
+    resumes: bool,
+    accepts_evictions: bool,
+) -> anyhow::Result<String> {
     let backup = is_cluster_backup(from)
         .then(|| Backup::read(from))
         .transpose()?;
@@ -66,13 +80,16 @@ pub(crate) fn restore(from: &Path, hosts: &[String], resumes: bool) -> anyhow::R
         .build()?;
     let mut options = Options::default();
     options.connect.credentials = batchkv_cli::credentials::credentials();
-    let client = runtime.block_on(Client::connect(hosts, options))?;
+    let destination = Arc::new(Destination {
+        client: runtime.block_on(Client::connect(hosts, options))?,
+        eviction_guard: EvictionGuard::of(&status).filter(|_| !accepts_evictions),
+    });
     let restored = match backup {
         Some(backup) => {
             let files = (0..backup.partitions.len()).map(|number| snapshot_path(from, number));
-            runtime.block_on(put_all(files, &client))?
+            runtime.block_on(put_all(files, &destination))?
         }
-        None => single_server::restore(from, |batch| runtime.block_on(put(&client, batch)))?,
+        None => single_server::restore(from, |batch| runtime.block_on(put(&destination, batch)))?,
     };
     Ok(format!(
         "{} restored into cluster {}",
@@ -109,7 +126,10 @@ fn count_records(hosts: &[String], partition: u32) -> anyhow::Result<u64> {
 }
 
 /// Puts the records of all files. Returns the number of records that were put.
-async fn put_all(files: impl Iterator<Item = PathBuf>, client: &Client) -> anyhow::Result<u64> {
+async fn put_all(
+    files: impl Iterator<Item = PathBuf>,
+    destination: &Arc<Destination>,
+) -> anyhow::Result<u64> {
     let (mut putting, mut restored) = (JoinSet::new(), 0);
     for path in files {
         if putting.len() >= FILES_MAX
@@ -120,9 +140,9 @@ async fn put_all(files: impl Iterator<Item = PathBuf>, client: &Client) -> anyho
         // This search holds a hash of each key of its file, so only one runs at a time.
         let searched = path.clone();
         let last_parts = spawn_blocking(move || LastParts::of(&searched)).await??;
-        let client = client.clone();
+        let destination = Arc::clone(destination);
         putting.spawn(async move {
-            let restored = put_file(&client, &path, last_parts).await;
+            let restored = put_file(&destination, &path, last_parts).await;
             restored.with_context(|| path.display().to_string())
         });
     }
@@ -132,7 +152,11 @@ async fn put_all(files: impl Iterator<Item = PathBuf>, client: &Client) -> anyho
     Ok(restored)
 }
 
-async fn put_file(client: &Client, path: &Path, mut last_parts: LastParts) -> anyhow::Result<u64> {
+async fn put_file(
+    destination: &Destination,
+    path: &Path,
+    mut last_parts: LastParts,
+) -> anyhow::Result<u64> {
     let mut file = SnapshotFile::open(path)?;
     let (mut restored, mut goes_on) = (0, true);
     while goes_on {
@@ -143,7 +167,7 @@ async fn put_file(client: &Client, path: &Path, mut last_parts: LastParts) -> an
             }
         })?;
         added?;
-        restored += put(client, batch).await?;
+        restored += put(destination, batch).await?;
     }
     Ok(restored)
 }
@@ -169,10 +193,14 @@ fn add(batch: &mut Batch, part: Part<'_>) -> Result<(), BatchError> {
 
 /// Sends a batch until all of its operations have taken effect. Returns the number of records that were put. The batch may take
 /// effect more than once.
-async fn put(client: &Client, batch: Batch) -> anyhow::Result<u64> {
+async fn put(destination: &Destination, batch: Batch) -> anyhow::Result<u64> {
+    let _permit = match &destination.eviction_guard {
+        Some(guard) => Some(guard.admit(&batch).await?),
+        None => None,
+    };
     let began = Instant::now();
     loop {
-        let answers = client.execute(batch.clone()).await;
+        let answers = destination.client.execute(batch.clone()).await;
         let (mut restored, mut problem) = (0, None);
         for outcome in answers.iter() {
             match outcome {
