@@ -61,6 +61,14 @@ def test_earlier_results_stay_if_a_run_measures_nothing(servers: Servers, output
         assert any(line.startswith("loaded") for line in client.stdout)
         client.send_signal(signal.SIGINT)
         assert "keeps the earlier results" in client.communicate(timeout=RUN_SECS_MAX)[0]
+    words_of_a_long_run = ("--hosts", server.host, "--records", "100", "--warmup-secs", "0", "--secs", "600", "--output", output)
+    with subprocess.Popen([PROGRAMS / "batchkv-client", *words_of_a_long_run, "--rate", "1"], stdout=subprocess.PIPE, text=True) as client:
+        assert any(line.startswith("measuring") for line in client.stdout)
+        client.send_signal(signal.SIGINT)
+        said = client.communicate(timeout=RUN_SECS_MAX)[0]
+    # On a busy machine, the signal may come after the first measured second.
+    assert ("throughput 0.00 ops/s" in said) == (files(output) == earlier)
+    earlier = files(output)
     server.ask("SET", "17", "seventeen")
     run("batchkv-client", *words, code=2)
     server.kill()

@@ -197,9 +197,9 @@ fn measure(
     let Measured {
         results,
         interrupted,
-        has_window,
     } = runtime()?.block_on(run::run(config))?;
-    if let Some(dir) = output.take_if(|dir| !has_window && has_results(dir)) {
+    let has_figures = results.summary.ops_per_sec > 0.0;
+    if let Some(dir) = output.take_if(|dir| !has_figures && has_results(dir)) {
         say(format_args!(
             "this run has measured nothing, so {} keeps the earlier results",
             dir.display()

@@ -72,8 +72,6 @@ pub(crate) struct Measured {
     pub(crate) results: Results,
     /// Whether a user ended it early.
     pub(crate) interrupted: bool,
-    /// Whether it has reached its measured window.
-    pub(crate) has_window: bool,
 }
 
 /// Does the run.
@@ -569,7 +567,6 @@ impl Run {
         Ok(Measured {
             results: results(&self.config, &self.intervals, &outcome)?,
             interrupted: outcome.interrupted,
-            has_window: window_start.is_some(),
         })
     }
 }

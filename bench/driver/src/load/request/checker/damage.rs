@@ -2,8 +2,6 @@
 
 use batchkv_workload::{Spec, Stamp};
 
-/// A value without a usable stamp shows so many of its bytes.
-const SHOWN_BYTES: usize = 16;
 /// After the stamp, another key's value matches this key's in few bytes, by chance.
 const MATCHING_SHARE_MAX: f64 = 0.25;
 
@@ -16,13 +14,11 @@ pub(super) fn describe(spec: &Spec, run: u16, record: u64, value: &[u8]) -> Stri
         .claimed_stamp(value)
         .filter(|_| !spec.has_short_values());
     let Some(stamp) = claimed.filter(|stamp| stamp.run == run) else {
-        let start = value[..came_bytes.min(SHOWN_BYTES)].escape_ascii();
+        // The value may be the user's, and people share their results. So the description does not quote it.
         let sizes = spec.value_sizes();
-        let head = format!("{came_bytes} bytes came and {sizes} were due");
-        let Some(wrong) = first_wrong_byte_of_run(spec, run, value) else {
-            return format!("{head}; its checksum does not fit, and it begins with \"{start}\"");
-        };
-        return format!("{head}; {wrong}, and it begins with \"{start}\"");
+        let wrong = first_wrong_byte_of_run(spec, run, value);
+        let wrong = wrong.as_deref().unwrap_or("its checksum does not fit");
+        return format!("{came_bytes} bytes came and {sizes} were due; {wrong}");
     };
     let due = written(spec, record, stamp);
     let head = format!("{came_bytes} bytes came and {} were due", due.len());
@@ -138,7 +134,7 @@ mod tests {
             ] {
                 let text = describe(&spec, 0x1234, 7, value);
                 assert!(
-                    words.iter().all(|it| text.contains(it)),
+                    words.iter().all(|it| text.contains(it)) && !text.contains("hello"),
                     "{format:?}: {text}"
                 );
             }
