@@ -162,9 +162,13 @@ impl FakeCluster {
     }
 
     fn serve(&self, server: u32, mut peer: Peer) -> io::Result<()> {
-        peer.greet(self.hello(server))?;
-        let map = self.map_frame(1);
-        {
+        // Like a real server, it accepts only the offered features. A connection for the status offers no map.
+        let mut hello = self.hello(server);
+        hello.features &= peer.take_hello()?.features;
+        let sends_maps = hello.features & FEATURE_MAP != 0;
+        peer.say_hello(hello)?;
+        if sends_maps {
+            let map = self.map_frame(1);
             let mut peers = self.peers.lock().unwrap();
             peer.stream.write_all(map.pending())?;
             peers.push((server, peer.stream.try_clone()?));
