@@ -211,13 +211,24 @@ def test_a_restore_into_a_cache_evicts_nothing_without_consent(servers: Servers,
     large = servers.start(*LONE_MEMBER, "--max-memory", "64MiB", "--when-full", "evict")
     assert run("batchkv-admin", "--hosts", large.host, "restore", backup).startswith("10000 records restored")
     assert large.ask("DBSIZE") == b":10000\r\n"
-    small = servers.three("--partitions", 2, "--max-memory", "16MiB", "--when-full", "evict")[0]
+    if is_of_cluster:
+        small = servers.three("--partitions", 2, "--max-memory", "16MiB", "--when-full", "evict")[0]
+    else:
+        # The leaders evict for the smallest member, although that one refuses puts.
+        small = servers.start("--cluster", "--bootstrap", "--partitions", 2, "--max-memory", "64MiB", "--when-full", "evict")
+        servers.start("--cluster", "--join", small.host, "--max-memory", "64MiB", "--when-full", "evict")
+        servers.start("--cluster", "--join", small.host, "--max-memory", "16MiB")
+        small.wait_for_whole_cluster()
     newer = [f"newer{number}" for number in range(300)]
     small.pipeline(f"SET {key} mine" for key in newer)
     resume = ("batchkv-admin", "--hosts", small.host, "restore", backup, "--resume")
-    assert "--accept-data-loss" in run(*resume, code=1)
+    # This variable has the effect of members that answer too late for `status`.
+    late_members = os.environ | {"BATCHKV_STATUS_WITHOUT_VERSIONS": "1"}
+    stopped = subprocess.run([PROGRAMS / resume[0], *resume[1:]], env=late_members, capture_output=True, text=True, check=False)
+    assert stopped.returncode == 1 and "--accept-data-loss" in stopped.stderr, stopped.stdout + stopped.stderr
     assert small.ask("EXISTS", *newer) == b":300\r\n" and int(small.ask("DBSIZE")[1:]) > 2000
-    assert "restored" in run(*resume, "--accept-data-loss")
+    if is_of_cluster:
+        assert "restored" in run(*resume, "--accept-data-loss")
 
 
 def is_spread(status: dict) -> bool:

@@ -180,14 +180,20 @@ pub(crate) enum Command {
         /// The backup.
         #[arg(value_name = "DIR")]
         directory: PathBuf,
-        /// Continues an interrupted restore: it adds the keys that the cluster lacks, and changes no record. Without this flag, a
-        /// cluster that already has records is refused.
-        #[arg(long)]
-        resume: bool,
-        /// Lets a cluster whose --when-full evicts delete records for the restore. Without this flag, the restore stops before that.
-        #[arg(long)]
-        accept_data_loss: bool,
+        #[command(flatten)]
+        flags: RestoreFlags,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RestoreFlags {
+    /// Continues an interrupted restore: it adds the keys that the cluster lacks, and changes no record. Without this flag, a
+    /// cluster that already has records is refused.
+    #[arg(long)]
+    pub(crate) resume: bool,
+    /// Lets a cluster whose --when-full evicts delete records for the restore. Without this flag, the restore stops before that.
+    #[arg(long)]
+    pub(crate) accept_data_loss: bool,
 }
 
 #[derive(Debug, Subcommand)]

@@ -98,11 +98,7 @@ fn run(args: &Args) -> anyhow::Result<String> {
             Some(directory) => data_dir::backup(directory, to),
             None => backup::take(&args.hosts, to),
         },
-        Command::Restore {
-            directory,
-            resume,
-            accept_data_loss,
-        } => restore::restore(directory, &args.hosts, *resume, *accept_data_loss),
+        Command::Restore { directory, flags } => restore::restore(directory, &args.hosts, flags),
         Command::Status { json, wait } => show_status(&args.hosts, *json, *wait),
         Command::Transfer { partition, server } => {
             let ((link, to), partition) = (named(server)?, *partition);

@@ -25,6 +25,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::sleep;
 
 use crate::admin_connection;
+use crate::args::RestoreFlags;
 use crate::backup::{Backup, persist, snapshot_path};
 use crate::snapshot_file::SnapshotFile;
 use crate::text_output::{cluster_id, counted};
@@ -48,8 +49,7 @@ struct Destination {
 pub(crate) fn restore(
     from: &Path,
     hosts: &[String],
-    resumes: bool,
-    accepts_evictions: bool,
+    flags: &RestoreFlags,
 ) -> anyhow::Result<String> {
     let backup = is_cluster_backup(from)
         .then(|| Backup::read(from))
@@ -62,12 +62,17 @@ pub(crate) fn restore(
     // Each partition needs new connections, which must not wait for a silent host every time.
     let answering_first = [&[link.address().to_owned()], hosts].concat();
     drop(link);
-    if !resumes && has_records(&answering_first, &status)? {
+    if !flags.resume && has_records(&answering_first, &status)? {
         bail!(
             "the cluster has records: restore into a new one; --resume continues an interrupted restore, and keeps the records \
              that the cluster has"
         );
     }
+    let eviction_guard = if flags.accept_data_loss {
+        None
+    } else {
+        EvictionGuard::of(&answering_first, &status)?
+    };
     let partitions = backup.iter().flat_map(|backup| &backup.partitions);
     let known = partitions.map(|partition| partition.version).max();
     let version = unused_versions(known.unwrap_or(0), UNIX_EPOCH.elapsed()?.as_nanos() as u64);
@@ -82,7 +87,7 @@ pub(crate) fn restore(
     options.connect.credentials = batchkv_cli::credentials::credentials();
     let destination = Arc::new(Destination {
         client: runtime.block_on(Client::connect(hosts, options))?,
-        eviction_guard: EvictionGuard::of(&status).filter(|_| !accepts_evictions),
+        eviction_guard,
     });
     let restored = match backup {
         Some(backup) => {
