@@ -1,7 +1,10 @@
-//! The records that a full server deletes. A joining server tells it, because all replicas apply the evictions of a partition's leader.
+//! The records that a full server deletes. A joining server sends its policy, because its evictions would delete records on all replicas.
 
 const EXPIRING: u64 = 65_536;
 const ANY: u64 = 131_072;
+const _: () = assert!(
+    (EXPIRING | ANY) & (crate::DurabilityLevel::FEATURES | crate::LoginPolicy::FEATURES) == 0
+);
 
 /// A server's `--when-full`, from the policy that keeps the most records to the one that keeps the fewest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]

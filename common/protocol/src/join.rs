@@ -51,7 +51,7 @@ pub struct JoinRequest {
     /// It travels in the hello, for the same reason.
     #[wincode(skip)]
     pub logins: LoginPolicy,
-    /// It also travels in the hello.
+    /// The server's `--when-full`. It travels in the hello, because older servers refuse a longer request.
     #[wincode(skip)]
     pub eviction: EvictionScope,
 }

@@ -17,7 +17,7 @@ const FAST_KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(1))
     .with_interval(Duration::from_secs(1));
 /// The kernel sends no probes while an answer is unacknowledged, so this `TCP_USER_TIMEOUT` covers that case.
-/// It expires between the first two fast probes.
+/// It also applies to unanswered probes. With this value, the kernel closes the connection when the second probe is due.
 const FAST_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Closes a connection after two seconds of silence, until it is stopped.

@@ -309,23 +309,26 @@ impl Snapshots {
     /// What batchkv's servers held at the first look.
     ///
     /// # Errors
-    /// The address of a server that has failed to answer. In a cluster, any member that answers is enough.
+    /// The address of a server that has failed to answer. A cluster may have silent members, unless its records could
+    /// be evicted and some of them may have no replica on a member that has answered.
     pub(crate) fn first_contents(&self) -> Result<Contents, &str> {
         let Some(look) = self.looks.first() else {
             return Ok(Contents::default());
         };
-        let mut silent = None;
-        let mut has_member = false;
+        let mut silent = Vec::new();
+        let mut replicas = None;
         for (server, status) in self.servers.iter().zip(&look.servers) {
             if let Some(status) = status.as_ref().filter(|it| it.has_details) {
-                has_member |= status.told.cluster.is_some();
+                replicas = replicas.or(status.told.cluster.as_ref().map(|it| it.replicas as usize));
             } else if !matches!(server.lines, Err(NoStatus::Unsupported)) {
-                silent = Some(server.host.as_str());
+                silent.push(server.host.as_str());
             }
         }
-        match silent {
-            Some(host) if !has_member => Err(host),
-            _ => Ok(native_contents(&look.servers)),
+        let contents = native_contents(&look.servers);
+        let is_enough = replicas.is_some_and(|it| contents.cache.is_none() || silent.len() < it);
+        match silent.first() {
+            Some(host) if !is_enough => Err(host),
+            _ => Ok(contents),
         }
     }
 

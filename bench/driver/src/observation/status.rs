@@ -44,7 +44,7 @@ pub(super) struct ServerStatus {
     /// When it was requested, by the client's clock.
     asked_secs: f64,
     pub(super) told: DetailedStatus,
-    /// Whether the server has answered the request for the next two fields.
+    /// Whether the server has answered the request for its thread times and its store's state.
     pub(super) has_details: bool,
     /// `None` if the server does not name its threads.
     threads: Option<ThreadTimes>,

@@ -193,10 +193,10 @@ impl Run {
         Ok(others.filter(|others| *others > 0))
     }
 
-    /// Counts the cache's records again, because the survey's buffers make a full Redis evict. batchkv's own protocol keeps its first count.
-    /// Records that have expired meanwhile still count. The survey may have recognised them, and each would then hide a user's record.
+    /// Counts the cache's records again, because a full Redis evicts some for the survey's buffers.
     async fn records_after_survey(&self, before: CacheUsage) -> anyhow::Result<u64> {
         let after = self.contents().await?.cache.unwrap_or(before);
+        // The survey may have recognised a record before it expired. If that record did not count, it would hide one of the user.
         Ok(after.records + after.expired.saturating_sub(before.expired))
     }
 

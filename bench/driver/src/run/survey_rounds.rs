@@ -129,7 +129,8 @@ impl Run {
 
     /// A store that the launcher has started is new, unless it shows a record, for example from its files.
     async fn contents_unless_new(&mut self) -> anyhow::Result<Option<Contents>> {
-        // The workers may have taken the store's last connections. So only a cache is asked again, because their buffers use its memory.
+        // A store may have no connection left beside those of the workers, so the earlier answer is reused.
+        // Only a cache is asked again, because the workers' connections have taken some of its memory.
         if let Some(contents) = self.early_contents.take_if(|it| it.cache.is_none()) {
             return Ok(Some(contents));
         }
@@ -208,7 +209,7 @@ impl Run {
 
     /// Reads this client's share of `records`, unless a finding or the time limit comes first. Returns the first unread record.
     ///
-    /// With n clients, each one reads and inserts every nth record. A round has a multiple of n keys, so the two shares stay the same.
+    /// With n clients, each one takes every nth record. A round has a multiple of n keys, so a client reads the keys that it will insert.
     async fn read_in_rounds(&mut self, records: Range<u64>, time_limit: Option<Duration>) -> u64 {
         let began = Instant::now();
         let clients = u64::from(self.config.position.clients);

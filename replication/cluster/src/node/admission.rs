@@ -7,9 +7,6 @@ use batchkv_consensus::Role;
 use batchkv_protocol::{JoinAnswer, JoinRequest};
 use batchkv_store::Exportable;
 
-const EVICTS_MORE: &str = "its --when-full would delete records that the cluster keeps: give it the --when-full of the members. \
-                           To change their policy, restart each of them with the new flag";
-
 /// Adds a new server if this server leads the directory; otherwise names the leader.
 pub(super) async fn answer<E: Exportable, P: ProposalContext>(
     shared: &NodeShared<E, P>,
@@ -37,10 +34,16 @@ pub(super) async fn answer<E: Exportable, P: ProposalContext>(
         let reason = reason.to_owned();
         return JoinAnswer::Refused { reason };
     }
-    // A member without a disk joins anew after each restart. It may change its policy then, as a member with a disk may.
+    // A server at a member's address is that member after a restart without a disk, which may bring a new policy.
     let mut addresses = directory.servers().iter().map(|it| &it.arrival.address);
     if request.eviction > shared.eviction && !addresses.any(|it| *it == request.address) {
-        let reason = EVICTS_MORE.to_owned();
+        let leader = directory
+            .server(shared.id)
+            .map_or("", |it| &it.arrival.address);
+        let reason = format!(
+            "its --when-full would delete records that the directory's leader {leader} keeps: give it that member's policy, \
+             or restart that member with the new one"
+        );
         return JoinAnswer::Refused { reason };
     }
     let command = Command::Join {

@@ -69,7 +69,7 @@ fn first_wrong_byte_of_run(spec: &Spec, run: u16, value: &[u8]) -> Option<String
         .iter()
         .zip(&due[..2])
         .position(|(came, due)| came != due)?;
-    Some(wrong_byte(at, value, &due))
+    Some(format!("the first wrong byte is at offset {at}"))
 }
 
 fn wrong_byte(at: usize, value: &[u8], due: &[u8]) -> String {
@@ -123,18 +123,14 @@ mod tests {
                 ),
                 (&changed, ["at offset 40", "bytes were changed"]),
                 (&changed_end, ["at offset 127", "no byte follows it"]),
-                (
-                    b"hello",
-                    [
-                        "5 bytes came and 128 were due",
-                        "at offset 0, 0x68 instead of",
-                    ],
-                ),
+                (b"hello", ["5 bytes came and 128 were due", "at offset 0"]),
                 (b"", ["0 bytes came", "checksum does not fit"]),
             ] {
                 let text = describe(&spec, 0x1234, 7, value);
                 assert!(
-                    words.iter().all(|it| text.contains(it)) && !text.contains("hello"),
+                    words.iter().all(|it| text.contains(it))
+                        && !text.contains("hello")
+                        && !text.contains("0, 0x68"),
                     "{format:?}: {text}"
                 );
             }
