@@ -227,8 +227,17 @@ def test_a_restore_into_a_cache_evicts_nothing_without_consent(servers: Servers,
     stopped = subprocess.run([PROGRAMS / resume[0], *resume[1:]], env=late_members, capture_output=True, text=True, check=False)
     assert stopped.returncode == 1 and "--accept-data-loss" in stopped.stderr, stopped.stdout + stopped.stderr
     assert small.ask("EXISTS", *newer) == b":300\r\n" and int(small.ask("DBSIZE")[1:]) > 2000
-    if is_of_cluster:
-        assert "restored" in run(*resume, "--accept-data-loss")
+    assert "restored" in run(*resume, "--accept-data-loss")
+
+
+def test_a_restore_into_a_cache_stops_for_a_silent_member(servers: Servers, tmp_path: Path) -> None:
+    """The leaders would evict for that member, and nobody else tells its limit."""
+    first, _, dead = servers.three("--partitions", 2, "--max-memory", "64MiB", "--when-full", "evict", "--dead-secs", 3600)
+    dead.kill()
+    restore = [PROGRAMS / "batchkv-admin", "--hosts", first.host, "restore", backup_under_load(tmp_path / "backup"), "--resume"]
+    stopped = subprocess.run(restore, capture_output=True, text=True, check=False)
+    assert stopped.returncode == 1 and dead.host in stopped.stderr and "--accept-data-loss" in stopped.stderr, stopped.stderr
+    assert run("batchkv-admin", *restore[1:], "--accept-data-loss").startswith("3 records restored")
 
 
 def is_spread(status: dict) -> bool:

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, thread};
 
 use batchkv_protocol::health::SILENT_MILLIS;
-use batchkv_protocol::operator::{ServerState, ServerStatus};
+use batchkv_protocol::operator::ServerState;
 use batchkv_protocol::{ClusterStatus, DetailedStatus};
 
 use crate::admin_connection;
@@ -47,21 +47,17 @@ pub(crate) fn of_members(members: &BTreeMap<u64, DetailedStatus>) -> ServerVersi
         .collect()
 }
 
-/// The members that the cluster has heard from lately.
-pub(crate) fn live_members(status: &ClusterStatus) -> impl Iterator<Item = &ServerStatus> {
-    status.servers.iter().filter(|server| {
-        server.heard_millis.is_some_and(|it| it < SILENT_MILLIS)
-            && server.state != ServerState::Gone
-    })
-}
-
 /// The details of the members that answer in time.
 pub(crate) fn details_of_members(status: &ClusterStatus) -> BTreeMap<u64, DetailedStatus> {
     if std::env::var_os(SKIP_VARIABLE).is_some() {
         return BTreeMap::new();
     }
     let (sender, answers) = mpsc::channel();
-    for server in live_members(status) {
+    for server in &status.servers {
+        let is_silent = server.heard_millis.is_none_or(|it| it >= SILENT_MILLIS);
+        if is_silent || server.state == ServerState::Gone {
+            continue;
+        }
         let sender = sender.clone();
         let server = server.clone();
         // A thread that still waits ends with the program.

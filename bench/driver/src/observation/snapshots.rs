@@ -309,8 +309,8 @@ impl Snapshots {
     /// What batchkv's servers held at the first look.
     ///
     /// # Errors
-    /// The address of a server that has failed to answer. A cluster may have silent members, unless its records could
-    /// be evicted and some of them may have no replica on a member that has answered.
+    /// The address of a server that has failed to answer. In a cluster, one member that answers is enough.
+    /// A cluster that evicts must also have fewer silent members than replicas, so that each record is counted.
     pub(crate) fn first_contents(&self) -> Result<Contents, &str> {
         let Some(look) = self.looks.first() else {
             return Ok(Contents::default());

@@ -196,7 +196,7 @@ impl Run {
     /// Counts the cache's records again, because a full Redis evicts some for the survey's buffers.
     async fn records_after_survey(&self, before: CacheUsage) -> anyhow::Result<u64> {
         let after = self.contents().await?.cache.unwrap_or(before);
-        // The survey may have recognised a record before it expired. If that record did not count, it would hide one of the user.
+        // The survey may have recognised a record before it expired. If that record did not count, it would hide a user's record.
         Ok(after.records + after.expired.saturating_sub(before.expired))
     }
 

@@ -34,7 +34,7 @@ pub(super) async fn answer<E: Exportable, P: ProposalContext>(
         let reason = reason.to_owned();
         return JoinAnswer::Refused { reason };
     }
-    // A server at a member's address is that member after a restart without a disk, which may bring a new policy.
+    // A server at a member's address is that member, restarted without a disk. A restart may change the policy.
     let mut addresses = directory.servers().iter().map(|it| &it.arrival.address);
     if request.eviction > shared.eviction && !addresses.any(|it| *it == request.address) {
         let leader = directory

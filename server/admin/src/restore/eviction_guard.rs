@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 use batchkv_client::Batch;
+use batchkv_protocol::operator::ServerState;
 use batchkv_protocol::store_state::StoreState;
 use batchkv_protocol::{ClusterStatus, DetailedStatus};
 use batchkv_store::memory_limit::put_bytes;
@@ -12,10 +13,10 @@ use tokio::task::spawn_blocking;
 
 use crate::admin_connection;
 use crate::backup::persist;
-use crate::server_versions::{details_of_members, live_members};
+use crate::server_versions::details_of_members;
 use crate::text_output::mebibytes;
 
-/// Clients may fill the cluster meanwhile, so the guard asks the members again after this much memory.
+/// Clients may fill the cluster meanwhile, so the guard asks the members again when its batches have taken this much memory.
 const UNCHECKED_BYTES_MAX: u64 = 8 << 20;
 
 /// The guard of a cluster with members that evict.
@@ -52,7 +53,10 @@ impl EvictionGuard {
         if needed > *unchecked {
             let hosts = Arc::clone(&self.hosts);
             let asked = spawn_blocking(move || persist(|| fullest_member(&hosts)));
-            let (usable, address) = asked.await??;
+            let (usable, address) = asked.await?.context(
+                "the restore is incomplete, because the cluster may evict records and a member did not tell its memory. Make every \
+                 member reachable, and run `restore --resume`. To allow evictions, run `restore --resume --accept-data-loss`",
+            )?;
             ensure!(
                 needed <= usable,
                 "the restore is incomplete, because the cluster may evict records if it gets fuller. The next records need up to \
@@ -69,11 +73,15 @@ impl EvictionGuard {
 }
 
 /// The least usable memory of a member, and that member's address.
-/// Members that refuse puts count too, because a leader evicts for its fullest follower.
+/// A leader evicts for its fullest follower, even if that one refuses puts or is silent. So every member must answer.
 fn fullest_member(hosts: &[String]) -> anyhow::Result<(u64, String)> {
     let cluster = crate::status(&mut admin_connection::to_any(hosts)?)?;
     let mut members = Vec::new();
-    for member in live_members(&cluster) {
+    for member in cluster
+        .servers
+        .iter()
+        .filter(|it| it.state != ServerState::Gone)
+    {
         let address = &member.address;
         let usable = usable_bytes(&admin_connection::to(address)?.details()?);
         let usable = usable.with_context(|| format!("{address} did not tell its memory"))?;
