@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from logged_servers import LONE_MEMBER, Servers
+from logged_servers import LONE_MEMBER, Servers, exclusive_address
 from support import CHECKOUT, PROGRAMS, PROGRAMS_ABSENT, SHORT, programs_absent, run
 from test_cluster import server as member
 from test_cluster import until
@@ -230,13 +230,32 @@ def test_a_restore_into_a_cache_evicts_nothing_without_consent(servers: Servers,
     assert "restored" in run(*resume, "--accept-data-loss")
 
 
+def test_a_restore_into_a_cache_allows_for_a_small_member_that_lags(servers: Servers, tmp_path: Path) -> None:
+    """That member has just restarted, so it reports less memory than it will need."""
+    source = servers.start(*LONE_MEMBER)
+    source.pipeline(f"SET k{number} {2000 * 'v'}" for number in range(6_000))
+    run("batchkv-admin", "--hosts", source.host, "backup", tmp_path / "backup")
+    first = servers.start("--cluster", "--bootstrap", "--when-full", "evict", "--max-memory", "256MiB")
+    joining = ("--cluster", "--join", first.host, "--when-full", "evict", "--max-memory")
+    servers.start(*joining, "256MiB")
+    small = servers.start(*joining, "48MiB", listen=exclusive_address())
+    first.wait_for_whole_cluster()
+    first.pipeline(f"SET mine{number} {2000 * 'v'}" for number in range(14_000))
+    small.kill()
+    servers.start(*joining, "48MiB", listen=small.host)
+    said = run("batchkv-admin", "--hosts", first.host, "restore", tmp_path / "backup", "--resume", code=1)
+    assert f"--max-memory of {small.host}" in said
+    first.wait_for_whole_cluster()
+    assert first.pipeline(f"EXISTS mine{number}" for number in range(14_000)) == 14_000 * [b":1\r\n"]
+
+
 def test_a_restore_into_a_cache_stops_for_a_silent_member(servers: Servers, tmp_path: Path) -> None:
     """The leaders would evict for that member, and nobody else tells its limit."""
     first, _, dead = servers.three("--partitions", 2, "--max-memory", "64MiB", "--when-full", "evict", "--dead-secs", 3600)
     dead.kill()
     restore = [PROGRAMS / "batchkv-admin", "--hosts", first.host, "restore", backup_under_load(tmp_path / "backup"), "--resume"]
     stopped = subprocess.run(restore, capture_output=True, text=True, check=False)
-    assert stopped.returncode == 1 and dead.host in stopped.stderr and "--accept-data-loss" in stopped.stderr, stopped.stderr
+    assert stopped.returncode == 1 and dead.host in stopped.stderr and "`remove`" in stopped.stderr, stopped.stderr
     assert run("batchkv-admin", *restore[1:], "--accept-data-loss").startswith("3 records restored")
 
 

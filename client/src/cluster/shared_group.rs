@@ -285,7 +285,7 @@ impl PipelinedRequest for SharedGroup {
         if self.capacity_refusals == self.operations() && !self.kind.only_reads {
             return self.resend_remainders();
         }
-        // If a withdrawal has ended a group that certainly had no effect, the other parts are sent again without it.
+        // If one caller has withdrawn its batch and this group certainly had no effect, the other callers' parts go into a new group.
         let is_regrouped = outcome.as_ref().is_err_and(|lost| lost.sent == 0)
             && self.caller_state() == CallerState::Departed;
         let end = |mut part: GroupPart| {

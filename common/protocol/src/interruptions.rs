@@ -80,7 +80,8 @@ impl Interruptions {
         self.has_backlog(since, now) || self.is_at_or_after(&self.isolated_micros, since)
     }
 
-    /// Whether a standstill may have delayed a request that the server has had from `since` until `now`, also in the kernel's queue.
+    /// Whether the process was paused between `since` and `now`, or up to `BACKLOG_TIME` earlier.
+    /// After a pause, a request can wait that long in the kernel before the server reads it.
     #[must_use]
     pub fn has_backlog(&self, since: Instant, now: Instant) -> bool {
         self.has_standstill(since.checked_sub(BACKLOG_TIME).unwrap_or(since), now)

@@ -35,9 +35,11 @@ pub(super) fn native_contents(statuses: &[Option<ServerStatus>]) -> Contents {
     }
     // Each record of a cluster counts on several servers.
     if let Some(cache) = &mut contents.cache {
-        cache.records = cache
-            .records
-            .div_ceil(reported_replicas_min(cluster, answered.len()));
+        let copies = reported_replicas_min(cluster, answered.len());
+        // A voter that lags makes the sum too low, but the cluster has at least the records of its fullest server.
+        let states = answered.iter().filter_map(|it| it.store_state.as_ref());
+        let records_min = states.map(|it| it.records).max().unwrap_or(0);
+        cache.records = cache.records.div_ceil(copies).max(records_min);
         cache.free_bytes /= u64::from(cluster.replicas).clamp(1, answered.len() as u64);
     }
     contents
@@ -88,6 +90,36 @@ mod tests {
             ..ClusterStatus::default()
         });
         native_contents(&[Some(status)]).first_keys.is_some()
+    }
+
+    #[test]
+    fn a_voter_that_lags_does_not_lower_the_count_of_a_caches_records() {
+        let voter = |id| MemberStatus {
+            id,
+            role: MemberRole::Voter,
+            behind: None,
+        };
+        let mut partition = PartitionStatus::default();
+        partition.group.members = (1..=3).map(voter).collect();
+        let member = |records| {
+            let mut status = ServerStatus::default();
+            status.has_details = true;
+            status.store_state = Some(StoreState {
+                records,
+                bytes_until_eviction: Some(0),
+                ..StoreState::default()
+            });
+            status.told.cluster = Some(ClusterStatus {
+                partitions: vec![partition.clone()],
+                replicas: 3,
+                ..ClusterStatus::default()
+            });
+            Some(status)
+        };
+        for records in [[900, 900, 900], [900, 900, 0]] {
+            let cache = native_contents(&records.map(member)).cache.unwrap();
+            assert_eq!(cache.records, 900);
+        }
     }
 
     #[test]

@@ -309,8 +309,8 @@ impl Snapshots {
     /// What batchkv's servers held at the first look.
     ///
     /// # Errors
-    /// The address of a server that has failed to answer. In a cluster, one member that answers is enough.
-    /// A cluster that evicts must also have fewer silent members than replicas, so that each record is counted.
+    /// Returns a silent server's address if too few servers have answered. Outside a cluster, all must answer.
+    /// A cluster needs one answer. An evicting cluster needs fewer silent members than replicas, so that each record is counted.
     pub(crate) fn first_contents(&self) -> Result<Contents, &str> {
         let Some(look) = self.looks.first() else {
             return Ok(Contents::default());

@@ -44,7 +44,8 @@ impl MemoryDemand {
         // A store rounds each record up to its size class.
         let memory =
             |count: u64, bytes: f64| count as f64 * (GROWTH_FACTOR * bytes + OVERHEAD_BYTES);
-        // Each new size class may leave most of a page unused. The cache's reserve covers the first one.
+        // memcached allocates a whole page for each new size class.
+        // The first page is not counted, because `free_bytes` already leaves a part of the limit unused.
         let new_classes = self.own_sizes.count_missing_from(self.earlier_sizes);
         let unused_pages = u64::from(new_classes.saturating_sub(1)).min(records);
         let estimate = Shortage {

@@ -146,8 +146,8 @@ impl Run {
         Ok(Some(OverwriteRefused { finding, cure }))
     }
 
-    /// Counts the records of `cache` that no benchmark is known to have written. `cache` is `None` if the run fits into it.
-    /// Each client passes the same barriers, also one without a `survey`.
+    /// Counts the records that the run could evict, and that no benchmark is known to have written.
+    /// Pass `None` as `cache` if the run evicts nothing. Every client must call this function, because it contains barriers.
     async fn records_at_risk_of_eviction(
         &mut self,
         survey: Option<SurveyResult>,
@@ -196,7 +196,8 @@ impl Run {
     /// Counts the cache's records again, because a full Redis evicts some for the survey's buffers.
     async fn records_after_survey(&self, before: CacheUsage) -> anyhow::Result<u64> {
         let after = self.contents().await?.cache.unwrap_or(before);
-        // The survey may have recognised a record before it expired. If that record did not count, it would hide a user's record.
+        // The caller subtracts the recognised records from this total. Some of them may have expired since the survey.
+        // So the total includes the expirations. Otherwise each of them would cancel out one of the user's records.
         Ok(after.records + after.expired.saturating_sub(before.expired))
     }
 

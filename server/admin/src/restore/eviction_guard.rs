@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
 use batchkv_client::Batch;
+use batchkv_protocol::ClusterStatus;
 use batchkv_protocol::operator::ServerState;
 use batchkv_protocol::store_state::StoreState;
-use batchkv_protocol::{ClusterStatus, DetailedStatus};
 use batchkv_store::memory_limit::put_bytes;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::spawn_blocking;
@@ -16,8 +16,10 @@ use crate::backup::persist;
 use crate::server_versions::details_of_members;
 use crate::text_output::mebibytes;
 
-/// Clients may fill the cluster meanwhile, so the guard asks the members again when its batches have taken this much memory.
+/// The guard checks the members again after it has admitted this many bytes, because other clients may also be writing.
 const UNCHECKED_BYTES_MAX: u64 = 8 << 20;
+/// Between two checks, a restore takes at most one part in this many of the free memory. Other restores may be taking the rest.
+const FREE_MEMORY_PARTS: u64 = 8;
 
 /// The guard of a cluster with members that evict.
 pub(super) struct EvictionGuard {
@@ -46,54 +48,82 @@ impl EvictionGuard {
     /// Returns the permit to send `batch`.
     ///
     /// # Errors
-    /// When a member might evict records for this batch, or does not tell its memory.
+    /// When a member might evict records for this batch, or does not report its memory use.
     pub(super) async fn admit(&self, batch: &Batch) -> anyhow::Result<MutexGuard<'_, u64>> {
-        let needed = put_bytes((0..batch.len()).map(|index| batch.operation(index)));
-        let mut unchecked = self.unchecked_bytes.lock().await;
-        if needed > *unchecked {
-            let hosts = Arc::clone(&self.hosts);
-            let asked = spawn_blocking(move || persist(|| fullest_member(&hosts)));
-            let (usable, address) = asked.await?.context(
-                "the restore is incomplete, because the cluster may evict records and a member did not tell its memory. Make every \
-                 member reachable, and run `restore --resume`. To allow evictions, run `restore --resume --accept-data-loss`",
-            )?;
-            ensure!(
-                needed <= usable,
-                "the restore is incomplete, because the cluster may evict records if it gets fuller. The next records need up to \
-                 {} MiB, and {address} has {} MiB left below two thirds of its --max-memory. Add servers or raise that limit, \
-                 and run `restore --resume`. To allow evictions, run `restore --resume --accept-data-loss`",
-                mebibytes(needed),
-                mebibytes(usable)
-            );
-            *unchecked = usable.min(needed + UNCHECKED_BYTES_MAX);
+        let needed_bytes = put_bytes((0..batch.len()).map(|index| batch.operation(index)));
+        let mut unchecked_bytes = self.unchecked_bytes.lock().await;
+        if needed_bytes > *unchecked_bytes {
+            let spare_bytes = self.spare_bytes_after(needed_bytes).await?;
+            *unchecked_bytes = UNCHECKED_BYTES_MAX.min(spare_bytes / FREE_MEMORY_PARTS);
+        } else {
+            *unchecked_bytes -= needed_bytes;
         }
-        *unchecked -= needed;
-        Ok(unchecked)
+        Ok(unchecked_bytes)
+    }
+
+    /// Asks the members, and returns the memory that they can still fill without evictions after `needed_bytes` more.
+    async fn spare_bytes_after(&self, needed_bytes: u64) -> anyhow::Result<u64> {
+        let hosts = Arc::clone(&self.hosts);
+        let asked = spawn_blocking(move || persist(|| MemoryUse::of_cluster(&hosts)));
+        let memory = asked.await?.map_err(|cause| {
+            anyhow!(
+                "the restore is incomplete, because the cluster may evict records and a member did not report its memory use \
+                 ({cause:#}). Make that member reachable, or `remove` it if it is dead. Then run `restore --resume`. \
+                 To allow evictions, run `restore --resume --accept-data-loss`"
+            )
+        })?;
+        // A member with a small limit begins to evict at about 70 % of it, and one with a large limit later.
+        let safe_bytes = memory.max_bytes / 3 * 2;
+        let total_bytes = memory.used_bytes + needed_bytes;
+        ensure!(
+            total_bytes <= safe_bytes,
+            "the restore is incomplete, because the cluster may evict records if it gets fuller. With the next records, a member \
+             would hold up to {} MiB. That is over two thirds of {} MiB, the --max-memory of {}. Add servers or raise that limit, \
+             and run `restore --resume`. To allow evictions, run `restore --resume --accept-data-loss`",
+            mebibytes(total_bytes),
+            mebibytes(memory.max_bytes),
+            memory.address
+        );
+        Ok(safe_bytes - total_bytes)
     }
 }
 
-/// The least usable memory of a member, and that member's address.
-/// A leader evicts for its fullest follower, even if that one refuses puts or is silent. So every member must answer.
-fn fullest_member(hosts: &[String]) -> anyhow::Result<(u64, String)> {
-    let cluster = crate::status(&mut admin_connection::to_any(hosts)?)?;
-    let mut members = Vec::new();
-    for member in cluster
-        .servers
-        .iter()
-        .filter(|it| it.state != ServerState::Gone)
-    {
-        let address = &member.address;
-        let usable = usable_bytes(&admin_connection::to(address)?.details()?);
-        let usable = usable.with_context(|| format!("{address} did not tell its memory"))?;
-        members.push((usable, address.clone()));
-    }
-    let fullest = members.into_iter().min();
-    fullest.context("no member has told its memory")
+/// The memory that records take on the server at `address`, and that server's limit.
+struct MemoryUse {
+    address: String,
+    used_bytes: u64,
+    max_bytes: u64,
 }
 
-/// A member with a small limit begins to evict at about 70 % of it, and one with a large limit later. Two thirds are safe for both.
-fn usable_bytes(member: &DetailedStatus) -> Option<u64> {
-    let used_bytes = StoreState::of(member)?.memory_bytes;
-    let max_bytes = member.full.max_memory_bytes.unwrap_or(u64::MAX);
-    Some((max_bytes / 3 * 2).saturating_sub(used_bytes))
+impl MemoryUse {
+    fn of_member(address: &str) -> anyhow::Result<Self> {
+        let details = admin_connection::to(address)?.details()?;
+        let state = StoreState::of(&details);
+        let state = state.with_context(|| format!("{address} sent no state of its store"))?;
+        Ok(Self {
+            address: address.to_owned(),
+            used_bytes: state.memory_bytes,
+            max_bytes: details.full.max_memory_bytes.unwrap_or(u64::MAX),
+        })
+    }
+
+    /// The member with the smallest limit, as if it held as much as the fullest one.
+    /// Its own report is too low while it lags behind its leaders, and the leaders will evict for it when it has caught up.
+    /// They also evict for a member that refuses puts or is silent, so every member must answer.
+    fn of_cluster(hosts: &[String]) -> anyhow::Result<Self> {
+        let cluster = crate::status(&mut admin_connection::to_any(hosts)?)?;
+        let members = cluster
+            .servers
+            .iter()
+            .filter(|it| it.state != ServerState::Gone)
+            .map(|it| Self::of_member(&it.address))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        let used_bytes = members.iter().map(|it| it.used_bytes).max().unwrap_or(0);
+        let smallest = members.into_iter().min_by_key(|it| it.max_bytes);
+        let smallest = smallest.context("the status lists no member")?;
+        Ok(Self {
+            used_bytes,
+            ..smallest
+        })
+    }
 }

@@ -92,13 +92,15 @@ pub(crate) fn restore(
     let restored = match backup {
         Some(backup) => {
             let files = (0..backup.partitions.len()).map(|number| snapshot_path(from, number));
-            runtime.block_on(put_all(files, &destination))?
+            runtime.block_on(put_all(files, &destination))
         }
-        None => single_server::restore(from, |batch| runtime.block_on(put(&destination, batch)))?,
+        None => single_server::restore(from, |batch| runtime.block_on(put(&destination, batch))),
     };
+    // After a failure, the task of another file may be retrying a silent member. Dropping the runtime would wait for that task.
+    runtime.shutdown_background();
     Ok(format!(
         "{} restored into cluster {}",
-        counted(restored, "record"),
+        counted(restored?, "record"),
         cluster_id(status.cluster)
     ))
 }

@@ -112,7 +112,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     /// Completes when a read returns the end of the input or an error. It stays pending once the read-ahead buffer is full.
     /// Cancelling it loses nothing.
     pub(super) async fn read_ahead_to_end(&mut self) {
-        // A peer that sends nothing more takes no chunk.
+        // The chunk is allocated only when the socket is readable, so that an idle connection uses no read-ahead memory.
         while self.session.may_read_ahead()
             && self.stream.socket().readable().await.is_ok()
             && let Some(chunk) = self.ahead.unfilled(&self.context.budget)

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use batchkv_client::Reads;
 use batchkv_client::internal::cluster::PartitionGroup;
 use batchkv_client::internal::cluster::partition_group::{GroupRequirements, Sending};
 use batchkv_client::internal::operation_kind::OperationKind;
@@ -16,7 +17,7 @@ use batchkv_report::measurement::cluster::Trouble;
 use super::Request;
 use crate::clock;
 use crate::load::cluster_stats::{ClusterStats, DEADLINE, LOAD_DEADLINE};
-use crate::load::step::Step;
+use crate::load::step::{Step, StepKind};
 
 /// What the sender has told about the group.
 #[derive(Default)]
@@ -40,7 +41,12 @@ impl PartitionGroup for Request {
             partition: steps[0].partition(),
             writes: steps.iter().any(is_write),
             versions: false,
-            reads: cluster.reads(),
+            // A replica that lags could lack a user's record, and the survey must find each one.
+            reads: if steps[0].kind() == StepKind::SurveyGet {
+                Reads::Linearizable
+            } else {
+                cluster.reads()
+            },
             ack: if self.memory.loads() {
                 Ack::default()
             } else {
