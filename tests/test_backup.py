@@ -244,7 +244,7 @@ def test_a_restore_into_a_cache_allows_for_a_small_member_that_lags(servers: Ser
     small.kill()
     servers.start(*joining, "48MiB", listen=small.host)
     said = run("batchkv-admin", "--hosts", first.host, "restore", tmp_path / "backup", "--resume", code=1)
-    assert f"--max-memory of {small.host}" in said
+    assert f"48.0 MiB on {small.host}" in said
     first.wait_for_whole_cluster()
     assert first.pipeline(f"EXISTS mine{number}" for number in range(14_000)) == 14_000 * [b":1\r\n"]
 

@@ -8,11 +8,19 @@ use super::status::ServerStatus;
 
 /// `statuses` has `None` for each server that has not answered.
 pub(super) fn native_contents(statuses: &[Option<ServerStatus>]) -> Contents {
+    let member_states = statuses
+        .iter()
+        .flatten()
+        .filter(|it| it.told.cluster.is_some())
+        .filter_map(|it| it.store_state.as_ref());
+    // A member that lags reports less than it will hold. So each member counts with the memory of the fullest one.
+    let fullest_bytes = member_states.clone().map(|it| it.memory_bytes).max();
     let of_server = |status: &Option<ServerStatus>| {
         let state = status.as_ref()?.store_state.as_ref()?;
-        let used_bytes = state.memory_bytes;
-        let usage =
-            |free_bytes| CacheUsage::new(state.records, used_bytes, used_bytes + free_bytes);
+        let used_bytes = fullest_bytes.unwrap_or(state.memory_bytes);
+        let usage = |free_bytes| {
+            CacheUsage::new(state.records, used_bytes, state.memory_bytes + free_bytes)
+        };
         Some(Contents {
             first_keys: (state.records == 0).then(Vec::new),
             cache: state.bytes_until_eviction.map(usage),
@@ -37,8 +45,7 @@ pub(super) fn native_contents(statuses: &[Option<ServerStatus>]) -> Contents {
     if let Some(cache) = &mut contents.cache {
         let copies = reported_replicas_min(cluster, answered.len());
         // A voter that lags makes the sum too low, but the cluster has at least the records of its fullest server.
-        let states = answered.iter().filter_map(|it| it.store_state.as_ref());
-        let records_min = states.map(|it| it.records).max().unwrap_or(0);
+        let records_min = member_states.map(|it| it.records).max().unwrap_or(0);
         cache.records = cache.records.div_ceil(copies).max(records_min);
         cache.free_bytes /= u64::from(cluster.replicas).clamp(1, answered.len() as u64);
     }
@@ -93,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_lags_does_not_lower_the_count_of_a_caches_records() {
+    fn a_voter_that_lags_hides_neither_records_nor_a_lack_of_memory() {
         let voter = |id| MemberStatus {
             id,
             role: MemberRole::Voter,
@@ -101,12 +108,13 @@ mod tests {
         };
         let mut partition = PartitionStatus::default();
         partition.group.members = (1..=3).map(voter).collect();
-        let member = |records| {
+        let member = |(records, max_bytes): (u64, u64)| {
             let mut status = ServerStatus::default();
             status.has_details = true;
             status.store_state = Some(StoreState {
                 records,
-                bytes_until_eviction: Some(0),
+                memory_bytes: 10 * records,
+                bytes_until_eviction: Some(max_bytes - 10 * records),
                 ..StoreState::default()
             });
             status.told.cluster = Some(ClusterStatus {
@@ -116,9 +124,10 @@ mod tests {
             });
             Some(status)
         };
-        for records in [[900, 900, 900], [900, 900, 0]] {
-            let cache = native_contents(&records.map(member)).cache.unwrap();
-            assert_eq!(cache.records, 900);
+        for records_of_smallest in [900, 0] {
+            let members = [(900, 80_000), (900, 80_000), (records_of_smallest, 16_000)];
+            let cache = native_contents(&members.map(member)).cache.unwrap();
+            assert_eq!((cache.records, cache.free_bytes), (900, 3_000));
         }
     }
 

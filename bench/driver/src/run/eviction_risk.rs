@@ -45,7 +45,7 @@ impl MemoryDemand {
         let memory =
             |count: u64, bytes: f64| count as f64 * (GROWTH_FACTOR * bytes + OVERHEAD_BYTES);
         // memcached allocates a whole page for each new size class.
-        // The first page is not counted, because `free_bytes` already leaves a part of the limit unused.
+        // The first page is not counted, because `free_bytes` excludes a quarter of the cache's limit.
         let new_classes = self.own_sizes.count_missing_from(self.earlier_sizes);
         let unused_pages = u64::from(new_classes.saturating_sub(1)).min(records);
         let estimate = Shortage {

@@ -18,8 +18,8 @@ use crate::text_output::mebibytes;
 
 /// The guard checks the members again after it has admitted this many bytes, because other clients may also be writing.
 const UNCHECKED_BYTES_MAX: u64 = 8 << 20;
-/// Between two checks, a restore takes at most one part in this many of the free memory. Other restores may be taking the rest.
-const FREE_MEMORY_PARTS: u64 = 8;
+/// Other restores may be filling the same memory. So the unchecked bytes are also limited to the free memory divided by this number.
+const FREE_MEMORY_DIVISOR: u64 = 8;
 
 /// The guard of a cluster with members that evict.
 pub(super) struct EvictionGuard {
@@ -54,7 +54,7 @@ impl EvictionGuard {
         let mut unchecked_bytes = self.unchecked_bytes.lock().await;
         if needed_bytes > *unchecked_bytes {
             let spare_bytes = self.spare_bytes_after(needed_bytes).await?;
-            *unchecked_bytes = UNCHECKED_BYTES_MAX.min(spare_bytes / FREE_MEMORY_PARTS);
+            *unchecked_bytes = UNCHECKED_BYTES_MAX.min(spare_bytes / FREE_MEMORY_DIVISOR);
         } else {
             *unchecked_bytes -= needed_bytes;
         }
@@ -78,8 +78,8 @@ impl EvictionGuard {
         ensure!(
             total_bytes <= safe_bytes,
             "the restore is incomplete, because the cluster may evict records if it gets fuller. With the next records, a member \
-             would hold up to {} MiB. That is over two thirds of {} MiB, the --max-memory of {}. Add servers or raise that limit, \
-             and run `restore --resume`. To allow evictions, run `restore --resume --accept-data-loss`",
+             would hold up to {} MiB. That is over two thirds of the smallest --max-memory, {} MiB on {}. Raise the members' \
+             limits or add servers, and run `restore --resume`. To allow evictions, run `restore --resume --accept-data-loss`",
             mebibytes(total_bytes),
             mebibytes(memory.max_bytes),
             memory.address
@@ -88,7 +88,7 @@ impl EvictionGuard {
     }
 }
 
-/// The memory that records take on the server at `address`, and that server's limit.
+/// The memory limit of the server at `address`, and the memory that its records are expected to take.
 struct MemoryUse {
     address: String,
     used_bytes: u64,
@@ -107,9 +107,9 @@ impl MemoryUse {
         })
     }
 
-    /// The member with the smallest limit, as if it held as much as the fullest one.
-    /// Its own report is too low while it lags behind its leaders, and the leaders will evict for it when it has caught up.
-    /// They also evict for a member that refuses puts or is silent, so every member must answer.
+    /// Combines the smallest limit of any member with the highest use of any member.
+    /// A member that lags reports less than it will hold, and the leaders evict for it when it has caught up.
+    /// The leaders also evict for a member that refuses puts or is silent, so every member must answer.
     fn of_cluster(hosts: &[String]) -> anyhow::Result<Self> {
         let cluster = crate::status(&mut admin_connection::to_any(hosts)?)?;
         let members = cluster
