@@ -8,7 +8,7 @@ use batchkv_protocol::ClusterStatus;
 use batchkv_protocol::operator::ServerState;
 use batchkv_protocol::store_state::StoreState;
 use batchkv_store::memory_limit::put_bytes;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, RwLock, RwLockReadGuard};
 use tokio::task::spawn_blocking;
 
 use crate::admin_connection;
@@ -24,9 +24,10 @@ const FREE_MEMORY_DIVISOR: u64 = 8;
 /// The guard of a cluster with members that evict.
 pub(super) struct EvictionGuard {
     hosts: Arc<[String]>,
-    /// The memory that batches may take before the next check. A batch holds this lock until it is answered,
-    /// so that each check sees the memory of all earlier batches.
+    /// The memory that batches may take before the next check. No batch is admitted while a check holds this lock.
     unchecked_bytes: Mutex<u64>,
+    /// Each batch holds a read lock until it is answered. A check takes the write lock, so it sees the memory of all earlier batches.
+    batches_in_flight: RwLock<()>,
 }
 
 impl EvictionGuard {
@@ -42,6 +43,7 @@ impl EvictionGuard {
         Ok(evicts.then(|| Self {
             hosts: hosts.into(),
             unchecked_bytes: Mutex::new(0),
+            batches_in_flight: RwLock::new(()),
         }))
     }
 
@@ -49,16 +51,17 @@ impl EvictionGuard {
     ///
     /// # Errors
     /// When a member might evict records for this batch, or does not report its memory use.
-    pub(super) async fn admit(&self, batch: &Batch) -> anyhow::Result<MutexGuard<'_, u64>> {
+    pub(super) async fn admit(&self, batch: &Batch) -> anyhow::Result<RwLockReadGuard<'_, ()>> {
         let needed_bytes = put_bytes((0..batch.len()).map(|index| batch.operation(index)));
         let mut unchecked_bytes = self.unchecked_bytes.lock().await;
         if needed_bytes > *unchecked_bytes {
+            let _all_answered = self.batches_in_flight.write().await;
             let spare_bytes = self.spare_bytes_after(needed_bytes).await?;
             *unchecked_bytes = UNCHECKED_BYTES_MAX.min(spare_bytes / FREE_MEMORY_DIVISOR);
         } else {
             *unchecked_bytes -= needed_bytes;
         }
-        Ok(unchecked_bytes)
+        Ok(self.batches_in_flight.read().await)
     }
 
     /// Asks the members, and returns the memory that they can still fill without evictions after `needed_bytes` more.
