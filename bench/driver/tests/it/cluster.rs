@@ -286,18 +286,18 @@ fn an_unbatched_run_surveys_its_keys_in_batches() {
 /// A replica that lags could lack a user's record, which the load would then overwrite.
 #[test]
 fn the_survey_reads_the_newest_values_even_if_the_workload_reads_at_any_replica() {
-    let stale_reads = Arc::new(Mutex::new([0, 0]));
-    let counted = Arc::clone(&stale_reads);
-    let mut has_written = false;
+    let may_be_stale = Arc::new(Mutex::new(Vec::new()));
+    let recorded = Arc::clone(&may_be_stale);
     let world = FakeCluster::start(3, move |_, _, options| {
-        has_written |= options.sequence.is_some();
-        counted.lock().unwrap()[usize::from(has_written)] += u32::from(options.any.is_some());
+        if options.sequence.is_none() && !options.opens {
+            recorded.lock().unwrap().push(options.any.is_some());
+        }
         Act::Serve
     });
     good_run_of(COUNTED, &world, "--workload B --reads any");
-    let [before_load, after_load] = *stale_reads.lock().unwrap();
-    assert_eq!(before_load, 0);
-    assert!(after_load > 0);
+    // The survey ends before any other read begins.
+    let may_be_stale = may_be_stale.lock().unwrap();
+    assert!(!may_be_stale[0] && may_be_stale.contains(&true));
 }
 
 #[test]
