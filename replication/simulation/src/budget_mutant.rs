@@ -11,6 +11,8 @@ pub enum BudgetMutant {
     NoSpaceForCheckpoint,
     /// A member with a full disk keeps its leaderships, and takes entries.
     FullMemberStays,
+    /// A member with a full disk steps aside for a voter that lags.
+    LaggingVoterCounts,
     /// A member forgets that a snapshot did not fit, and receives it again.
     SnapshotRepeats,
     /// A leader releases no long outcome.

@@ -23,7 +23,7 @@
 //! Those of [`member_clients`] read through followers.
 //!
 //! In some seeds servers have memory limits, and a client of [`full_store`] fills them. [`full_disks`] does so with disks.
-//! [`budgets`] watches the bytes of both.
+//! [`budgets`] watches the bytes of both. [`able_majority`] checks that full disks stop no gets and deletes.
 //!
 //! [`redis`] runs scripts, transactions and locks on members and on single servers, with features in combination.
 //!
@@ -34,10 +34,12 @@
     reason = "a test stops at the first thing that fails"
 )]
 
+mod able_majority;
 mod budgets;
 mod catch_up;
 mod clients;
 mod clocks;
+mod distant_members;
 mod expiry;
 mod fault_schedule;
 mod final_state;

@@ -15,7 +15,7 @@ use batchkv_simulation::{below, net, up_to};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
-use crate::server::{Reached, Server, durability};
+use crate::server::{Limits, Reached, Server, durability};
 use crate::sim_cluster::{LOOK_TIME, SimCluster, TIMEOUT, disk, has_weak_syncs, join_all};
 
 /// The start of a process, in progress.
@@ -129,17 +129,21 @@ impl SimCluster {
                 };
                 let durability = self.has_disks.then(|| durability(disk(number)));
                 let machine = number as u64;
-                let limit = self
-                    .has_memory_limits
-                    .then(|| self.limit_bytes.get()(number));
+                let limits = Limits {
+                    max_memory_bytes: self
+                        .has_memory_limits
+                        .then(|| self.limit_bytes.get()(number)),
+                    eviction: self.eviction.get(),
+                    move_bytes_per_second: self.move_bytes_per_second.get(),
+                    dead_after: self.dead_after.get(),
+                };
                 let started = Server::start(
                     reached,
                     machine,
                     entry.clone(),
                     self.read_by,
                     durability,
-                    limit,
-                    self.eviction.get(),
+                    limits,
                 )
                 .await;
                 if !started.as_ref().is_err_and(StartError::is_transient) {

@@ -35,7 +35,7 @@ pub(crate) type Store = Dashmap;
 
 /// How long a server must be silent before it is considered dead. Some cuts of the schedules last longer, so that live
 /// servers are considered dead, too.
-const DEAD_TIME: Duration = Duration::from_secs(3);
+pub(crate) const DEAD_TIME: Duration = Duration::from_secs(3);
 
 /// One in this many steps of a connection's thread is delayed. The largest delay is as long as a partition needs to
 /// change its owner.
@@ -83,6 +83,14 @@ pub(crate) struct Reached {
     pub(crate) peer_address: String,
 }
 
+/// A server's limits, as its flags would set them.
+pub(crate) struct Limits {
+    pub(crate) max_memory_bytes: Option<u64>,
+    pub(crate) eviction: Option<EvictionPolicy>,
+    pub(crate) move_bytes_per_second: Option<u64>,
+    pub(crate) dead_after: Duration,
+}
+
 impl Server {
     pub(crate) fn executor(&self) -> &ReplicatedExecutor<Store> {
         &self.service.executor
@@ -95,9 +103,14 @@ impl Server {
         entry: JoinMode,
         read_by: LeaderCheck,
         durability: Option<Durability>,
-        max_memory_bytes: Option<u64>,
-        eviction: Option<EvictionPolicy>,
+        limits: Limits,
     ) -> Result<Self, StartError> {
+        let Limits {
+            max_memory_bytes,
+            eviction,
+            move_bytes_per_second,
+            dead_after,
+        } = limits;
         let settings = NodeSettings {
             address: reached.address,
             peer_address: reached.peer_address,
@@ -108,8 +121,8 @@ impl Server {
             access: AccessControl::default(),
             machine,
             entry,
-            dead_after: DEAD_TIME,
-            move_bytes_per_second: None,
+            dead_after,
+            move_bytes_per_second,
             max_memory_bytes,
             eviction,
             container: None,

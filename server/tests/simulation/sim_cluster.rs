@@ -25,7 +25,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::operation_history::OperationHistory;
-use crate::server::Server;
+use crate::server::{DEAD_TIME, Server};
 use crate::{clients, clocks, fault_schedule, final_state, full_store, processes};
 
 /// Number of partitions, unless a world sets another one.
@@ -103,6 +103,9 @@ pub(crate) struct SimCluster {
     pub(crate) limit_bytes: Cell<fn(usize) -> u64>,
     /// The policy of servers that start from now on.
     pub(crate) eviction: Cell<Option<EvictionPolicy>>,
+    /// The limit for the snapshots of servers that start from now on.
+    pub(crate) move_bytes_per_second: Cell<Option<u64>>,
+    pub(crate) dead_after: Cell<Duration>,
     /// Number of replicas of each partition.
     pub(crate) replicas: Cell<u32>,
     pub(crate) partitions: Cell<u32>,
@@ -249,6 +252,8 @@ impl SimCluster {
             has_memory_limits: setup.has_memory_limits,
             limit_bytes: Cell::new(full_store::limit_bytes),
             eviction: Cell::default(),
+            dead_after: Cell::new(DEAD_TIME),
+            move_bytes_per_second: Cell::default(),
             replicas: Cell::new(setup.replicas),
             partitions: Cell::new(PARTITIONS),
             read_by,

@@ -79,9 +79,9 @@ fn successors<E: Exportable, P: ProposalContext>(
     let stays = |id| {
         let server = directory.server(id);
         server.is_some_and(|server| server.state != ServerState::Gone)
-            && peers
-                .message(id)
-                .is_some_and(|message| !message.declines_leadership)
+            && peers.message(id).is_some_and(|message| {
+                !message.declines_leadership || shared.disks.has_more_space(id)
+            })
     };
     let voters = status.voters().filter(|id| *id != shared.id);
     voters

@@ -1,8 +1,9 @@
 //! The free space on the members' disks, and the writes that each partition takes.
 //!
-//! 1. While a majority of a partition's voters lives and has free disk space, a member with a full disk steps aside.
+//! 1. While a majority of a partition's voters keeps up with the leader and has free disk space, a member with a full disk steps aside.
 //!    It hands its leadership over. It takes only committed entries, and only while it keeps the space for a snapshot.
 //! 2. Otherwise the partition needs full members, and refuses puts. It takes deletes while a majority has space for those.
+//!    A member without space for deletes then steps aside in the same way.
 //! 3. A full member catches up with a partition that has shrunk, because that frees space.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 use batchkv_store::memory_limit;
 
 use super::cluster_view::ClusterView;
+use super::voter_lags::VoterLags;
 use crate::announcement::{DISK_IS_FULL, LOG_IS_FULL};
 use crate::incarnation;
 use crate::mutex::Mutex;
@@ -52,6 +54,7 @@ pub struct MemberDisks {
     others: Mutex<BTreeMap<u64, Writes>>,
     /// The partitions that run here and have a live majority. Empty while no disk is full.
     partitions: Mutex<BTreeMap<u32, Writes>>,
+    lags: Mutex<VoterLags>,
     is_any_full: AtomicBool,
     steps_aside: AtomicBool,
 }
@@ -109,12 +112,12 @@ impl MemberDisks {
         match self.partitions.lock().get(&partition) {
             Some(Writes::All) | None if self.is_full() => Err(Refusal::Busy),
             Some(Writes::All) | None => Ok(()),
-            Some(Writes::Deletes)
-                if !self.own.is_log_full() && memory_limit::put_bytes(operations) == 0 =>
-            {
-                Ok(())
+            Some(Writes::None) => Err(Refusal::DiskFull),
+            Some(Writes::Deletes) if memory_limit::put_bytes(operations) > 0 => {
+                Err(Refusal::DiskFull)
             }
-            Some(Writes::Deletes | Writes::None) => Err(Refusal::DiskFull),
+            Some(Writes::Deletes) if self.own.is_log_full() => Err(Refusal::Busy),
+            Some(Writes::Deletes) => Ok(()),
         }
     }
 
@@ -129,6 +132,11 @@ impl MemberDisks {
             Writes::All => self.others.lock().remove(&from),
             writes => self.others.lock().insert(from, writes),
         };
+    }
+
+    /// Whether the disk of a server is full, but has space for deletes, while this server's disk has none.
+    pub(super) fn has_more_space(&self, server: u64) -> bool {
+        self.own.is_log_full() && self.others.lock().get(&server) == Some(&Writes::Deletes)
     }
 
     /// The live servers whose disks are full. `me` is this server's id.
@@ -146,10 +154,17 @@ impl MemberDisks {
         if is_full {
             servers.insert(view.me, own);
         }
+        let mut lags = self.lags.lock();
+        lags.update(view);
         let mut partitions = BTreeMap::new();
         let mut dispensable = BTreeMap::new();
         for (&partition, local) in view.groups.iter().filter(|_| !servers.is_empty()) {
-            let live = local.status.voters().filter(|id| view.is_alive(*id));
+            // A voter that waits for a snapshot commits nothing. A full voter lags by its own decision, which this function revises.
+            let can_help = |id: &u64| servers.contains_key(id) || !lags.lags(partition, *id);
+            let live = local
+                .status
+                .voters()
+                .filter(|id| view.is_alive(*id) && can_help(id));
             let live = live.map(|id| servers.get(&id).copied().unwrap_or(Writes::All));
             let Some(writes) = Writes::of_majority(live.collect(), local.status.voters().count())
             else {
@@ -158,7 +173,7 @@ impl MemberDisks {
             partitions.insert(partition, writes);
             #[cfg(feature = "simulation")]
             let is_full = is_full && !budget_mutant::is(BudgetMutant::FullMemberStays);
-            if is_full && writes == Writes::All {
+            if is_full && own < writes {
                 dispensable.insert(partition, incarnation::group(partition, local.incarnation));
             }
         }

@@ -17,7 +17,7 @@
 //! | find and add other servers | `discovery`, `forward_limit`, `admission`, `member_durability` |
 //! | decide, without I/O | `cluster_view`, [`reconcile`], `directory_voters`, `readiness`, `unsafe_recovery` |
 //! | act | `event_loop`, `group_start`, `directory_recovery`, on the state in `shared` |
-//! | admit puts and snapshots | `member_memory`, `member_disks`, `catch_up` |
+//! | admit puts and snapshots | `member_memory`, `member_disks`, `voter_lags`, `catch_up` |
 //! | bound remembered outcomes | `outcome_release` |
 //! | agree on time and features | `announcer`, `member_clocks`, `update_gate` |
 //! | serve Redis' Sentinel mode and `INFO` | `service_reporter`, `availability`, `service_facts`, `questions` |
@@ -70,6 +70,7 @@ mod status;
 mod system;
 mod unsafe_recovery;
 mod update_gate;
+mod voter_lags;
 
 pub use self::consistency_check::COUNT_ONLY;
 pub use self::join::requests::ask_members;

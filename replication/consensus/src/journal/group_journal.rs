@@ -22,6 +22,8 @@ pub(crate) struct GroupJournal {
     pub(crate) copy_backlog: Rc<CopyBacklog>,
     /// Number of snapshots that the group is receiving.
     arriving: Rc<Cell<u32>>,
+    /// Whether the last entries that were offered to the full disk were refused.
+    has_refused: Rc<Cell<bool>>,
     /// The position of the group's last record.
     last: Rc<Cell<LogMark>>,
     /// Whether all entries of the group are synced, whatever the policy.
@@ -45,6 +47,7 @@ impl GroupJournal {
             group,
             copy_backlog: Rc::default(),
             arriving: Rc::default(),
+            has_refused: Rc::default(),
             last: Rc::default(),
             is_synced,
             since,
@@ -84,10 +87,13 @@ impl GroupJournal {
             let snapshot_bytes = state.snapshot_bytes.load(Ordering::Relaxed);
             space_bytes == 0 || is_dispensable && space_bytes <= snapshot_bytes
         } else {
-            // New entries may take the whole margin, because deletes follow them.
-            is_dispensable || budget.has_spent_margin()
+            // Beyond the margin, one refusal lets the group show that it commits without this member. If it cannot, this member
+            // must take the entries, because all later deletes wait for them.
+            is_dispensable || budget.has_spent_margin() && !self.has_refused.get()
         };
-        is_harmful && !state.gains_space_from(self.group)
+        let refuses = is_harmful && !state.gains_space_from(self.group);
+        self.has_refused.set(refuses);
+        refuses
     }
 
     /// Whether a new snapshot must wait for a checkpoint. On a full disk, the checkpoint may need that snapshot first.
