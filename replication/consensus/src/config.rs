@@ -45,7 +45,7 @@ impl Default for Config {
 
 impl Config {
     /// Returns the same settings with election timeouts that suit a disk which takes `sync` to store a vote. The candidate
-    /// stores its own vote first, then each voter stores its vote. An answer that arrives after `election_min` is lost. If
+    /// stores its own vote first, then each voter stores its vote. After its election timeout the candidate begins again. If
     /// disks differ, members with slower ones stand for election later. Read leases do not change.
     pub(crate) fn with_sync_time(self, sync: Duration) -> Self {
         let least = (3 * sync).min(ELECTION_MIN_MAX);
@@ -92,9 +92,6 @@ impl Config {
             // acknowledgement of the entries that it lacked. With this setting the leader searches for the last matching
             // entry again. Without it the group would end with a panic.
             allow_log_reversion: Some(true),
-            // A leader that reaches only a minority keeps those members from following another leader. Without a majority it
-            // therefore repeatedly stops sending, long enough for an election.
-            quorum_loss_probe_interval: self.silence(),
             backoff: Some("50ms 100ms ...200ms".to_owned()),
             ..openraft::Config::default()
         };
@@ -102,15 +99,6 @@ impl Config {
             .validate()
             .map(Arc::new)
             .map_err(|error| StartError::Config(error.to_string()))
-    }
-
-    /// Returns how long a leader without a majority sends nothing before it tries again, in milliseconds.
-    fn silence(&self) -> Option<u64> {
-        #[cfg(feature = "mutants")]
-        if batchkv_simulation::mutant::is(batchkv_simulation::mutant::Mutant::LoneLeader) {
-            return None;
-        }
-        Some(3 * millis(self.election_max))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Openraft's network traits over [`Rpc`]: a leader's or candidate's connection to another member.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -30,10 +31,12 @@ pub(crate) struct PeerFactory {
     pub(crate) rpc: Rc<Rpc>,
     pub(crate) group: u32,
     pub(crate) node: u64,
-    /// The timeout after which a message with entries counts as lost.
+    /// The timeout after which a request counts as lost. Openraft's own timeouts are shorter, but it also counts late replies.
     pub(crate) time_limit: Duration,
     pub(crate) log: SharedLog,
     pub(crate) config: Config,
+    /// Set while a leader without a majority must send no entries and no heartbeats.
+    pub(crate) is_paused: Rc<Cell<bool>>,
 }
 
 impl RaftNetworkFactory<Types> for PeerFactory {
@@ -53,6 +56,7 @@ impl RaftNetworkFactory<Types> for PeerFactory {
             time_limit: self.time_limit,
             log: self.log.clone(),
             config: self.config.clone(),
+            is_paused: Rc::clone(&self.is_paused),
         }
     }
 }
@@ -64,6 +68,7 @@ pub(crate) struct Peer {
     time_limit: Duration,
     log: SharedLog,
     config: Config,
+    is_paused: Rc<Cell<bool>>,
 }
 
 impl RaftNetworkV2<Types> for Peer {
@@ -74,17 +79,20 @@ impl RaftNetworkV2<Types> for Peer {
     async fn append_entries(
         &mut self,
         append: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        let (lane, time_limit) = if append.entries.is_empty() {
-            (Lane::Urgent, option.hard_ttl())
+        if self.is_paused.get() {
+            return Err(self.error(RPCTypes::AppendEntries, RpcError::Paused));
+        }
+        let lane = if append.entries.is_empty() {
+            Lane::Urgent
         } else {
-            (Lane::Entries, self.time_limit)
+            Lane::Entries
         };
         self.log.reporter.announces(append.leader_commit);
         let (previous, last) = (append.prev_log_id, last_log_id(&append));
         let request = Request::Append(append, self.log.shared());
-        let result = match self.peer.call(lane, request, time_limit).await {
+        let result = match self.peer.call(lane, request, self.time_limit).await {
             Ok(Reply::Appended(appended)) => appended
                 .to_result(previous, last)
                 .ok_or(RpcError::UnexpectedReply),
@@ -96,18 +104,17 @@ impl RaftNetworkV2<Types> for Peer {
     async fn vote(
         &mut self,
         vote: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(Request::Vote(Candidacy::new(&vote)), option).await
+        self.ask(Request::Vote(Candidacy::new(&vote))).await
     }
 
     async fn pre_vote(
         &mut self,
         vote: VoteRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask(Request::PreVote(Candidacy::new(&vote)), option)
-            .await
+        self.ask(Request::PreVote(Candidacy::new(&vote))).await
     }
 
     async fn full_snapshot(
@@ -149,10 +156,10 @@ impl RaftNetworkV2<Types> for Peer {
     async fn transfer_leader(
         &mut self,
         transfer: TransferLeaderRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let request = Request::Transfer(transfer);
-        let reply = self.peer.call(Lane::Urgent, request, option.hard_ttl());
+        let reply = self.peer.call(Lane::Urgent, request, self.time_limit);
         match reply.await {
             Ok(Reply::Transferred(transferred)) => Ok(transferred),
             other => Err(self.error(RPCTypes::TransferLeader, error_of(other))),
@@ -169,7 +176,7 @@ impl Peer {
                 target: self.peer.to,
                 timeout,
             }),
-            RpcError::Unsent(_) | RpcError::Refused(_) => {
+            RpcError::Unsent(_) | RpcError::Refused(_) | RpcError::Paused => {
                 RPCError::Unreachable(Unreachable::new(&error))
             }
             RpcError::UnexpectedReply | RpcError::Damaged | RpcError::ChunkRefused => {
@@ -178,12 +185,8 @@ impl Peer {
         }
     }
 
-    async fn ask(
-        &self,
-        request: Request,
-        option: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let reply = self.peer.call(Lane::Urgent, request, option.hard_ttl());
+    async fn ask(&self, request: Request) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let reply = self.peer.call(Lane::Urgent, request, self.time_limit);
         match reply.await {
             Ok(Reply::Voted(voted)) => Ok(voted),
             other => Err(self.error(RPCTypes::Vote, error_of(other))),

@@ -15,6 +15,8 @@ pub(crate) enum RpcError {
     TimedOut(Duration),
     #[error(transparent)]
     Refused(RefusedRequest),
+    #[error("this leader has no majority, and pauses so that the others can elect another")]
+    Paused,
     #[error("the reply does not match the request")]
     UnexpectedReply,
     #[error("a chunk arrived damaged {CHUNK_TRIES_MAX} times")]

@@ -21,7 +21,7 @@ const QUESTION: u8 = 0x81;
 const ANSWER: u8 = 0x82;
 const NO_ANSWER: u8 = 0x83;
 /// After this time without a reply, a message may be lost, and the peer gets its next question.
-const REPLY_TIME: Duration = Duration::from_millis(300);
+const REPLY_TIME: Duration = Duration::from_millis(450);
 
 #[derive(Default)]
 pub(super) struct Questions {

@@ -7,7 +7,9 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, InitializeError, RaftError};
 use openraft::{ChangeMembers, Instant as _, RaftMetrics};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
+use super::lease_renewal;
 use super::log_purge::drop_shared;
 use super::status::{Role, Status};
 use crate::error::ChangeError;
@@ -83,6 +85,7 @@ async fn execute(
     (node, lease): (u64, Duration),
     change: MembershipChange,
 ) -> Result<(), ChangeError> {
+    lease_renewal::wait(raft, lease).await;
     match change {
         MembershipChange::Bootstrap(voters) => bootstrap(raft, voters).await,
         MembershipChange::AddLearner(id, address) => {
@@ -127,7 +130,10 @@ async fn bootstrap(raft: &Raft, voters: BTreeMap<u64, String>) -> Result<(), Cha
 
 async fn transfer(raft: &Raft, (node, lease): (u64, Duration), to: u64) -> Result<(), ChangeError> {
     // The group serves nobody during a transfer, so it must not begin with a member that has just died.
-    let may_begin = |metrics: &RaftMetrics<Types>| to == node || !is_silent(metrics, to, lease / 2);
+    let began = Instant::now();
+    let may_begin = |metrics: &RaftMetrics<Types>| {
+        to == node || !is_silent(metrics, to, began.elapsed() + lease / 2)
+    };
     let answers = raft.wait(Some(lease)).metrics(may_begin, "answers").await;
     answers.map_err(|_| ChangeError::TimedOut)?;
     if let Err(refused) = raft.as_leader() {

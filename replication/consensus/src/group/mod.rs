@@ -27,6 +27,7 @@ mod full_replication;
 mod handle;
 mod heartbeats;
 mod last_contact;
+mod lease_renewal;
 mod log_purge;
 mod membership;
 mod proposer;
@@ -140,6 +141,7 @@ async fn begin(
     let position = (persistent.time_millis, persistent.meta.clone());
     let voter = (node, ends.single_voter.clone());
     let log = SharedLog::new(voter, persistent, journal, rpc.log_pool.clone(), appended);
+    let is_paused = Rc::default();
     let peers = PeerFactory {
         rpc: Rc::clone(rpc),
         group,
@@ -147,6 +149,7 @@ async fn begin(
         time_limit,
         log: log.clone(),
         config: config.clone(),
+        is_paused: Rc::clone(&is_paused),
     };
     let adapter = StateMachineAdapter::new(
         (machine, position),
@@ -167,6 +170,7 @@ async fn begin(
         log: log.clone(),
         tickets: Rc::clone(&tickets),
         time_limit: config.propose_timeout,
+        lease: config.election_max,
     };
     let reads = ReadIndexer {
         node,
@@ -174,7 +178,15 @@ async fn begin(
         time_limit,
         lease,
     };
-    let tasks = spawn_tasks((member, rpc, group), config, proposer, reads, ends);
+    let beating = heartbeats::run(
+        group,
+        raft.clone(),
+        ends.status.subscribe(),
+        config.clone(),
+        is_paused,
+    );
+    let mut tasks = spawn_tasks((member, rpc, group), config, proposer, reads, ends);
+    tasks.push(task::spawn(beating));
     Ok(RunningGroup {
         raft,
         log,
@@ -195,12 +207,6 @@ fn spawn_tasks(
 ) -> Vec<JoinHandle<()>> {
     let (raft, log) = (member.raft.clone(), member.log.clone());
     let (node, time_limit) = (proposer.node, config.election_max);
-    let beating = heartbeats::run(
-        group,
-        raft.clone(),
-        ends.status.subscribe(),
-        config.heartbeat,
-    );
     let purging =
         log_purge::keep_bounded(raft.clone(), log.clone(), config, ends.applied.subscribe());
     let finishing = membership::finish_begun(raft.clone(), ends.status.subscribe(), time_limit);
@@ -219,7 +225,6 @@ fn spawn_tasks(
         member.receiver.expire_idle();
     });
     vec![
-        task::spawn(beating),
         task::spawn(electing),
         task::spawn(proposer.run(ends.submissions)),
         task::spawn(reads.clone().run(LeaderCheck::Confirm, ends.confirms)),

@@ -12,6 +12,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
+use super::lease_renewal;
 use crate::error::ProposeError;
 use crate::journal::{EntrySource, GroupJournal};
 use crate::limits::CAPACITY_POLL_TIME;
@@ -40,6 +41,7 @@ pub(crate) struct Proposer {
     pub(crate) log: SharedLog,
     pub(crate) tickets: WaitingRounds,
     pub(crate) time_limit: Duration,
+    pub(crate) lease: Duration,
 }
 
 impl Proposer {
@@ -170,6 +172,7 @@ impl Proposer {
                 return Err(ProposeError::NotLeader { leader });
             }
             tokio::time::sleep(NEW_LEADER_STEP).await;
+            lease_renewal::wait(&self.raft, self.lease).await;
         }
     }
 

@@ -20,8 +20,8 @@ use crate::rpc::Rpc;
 use crate::transport::Lane;
 use crate::wire::{Reply, Request};
 
-/// A peer that is silent for this long counts as unavailable.
-const POLL_TIMEOUT: Duration = Duration::from_millis(300);
+/// A peer that is silent for this long counts as unavailable. Requests of Raft have the same timeout by default.
+const POLL_TIMEOUT: Duration = Duration::from_millis(450);
 
 /// The time between two checks for late peers. A peer is late if one poll is in flight at both.
 const CHECK_TIME: Duration = Duration::from_millis(3);
