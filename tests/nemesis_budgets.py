@@ -67,7 +67,7 @@ class Scenario(ExitStack):
         self.is_cluster = "--cluster" in self.flags
         self.partitions = PARTITIONS[seed % len(PARTITIONS)]
         self.is_cache = "--when-full=evict" in self.flags
-        # As in docs/containers.md and docs/operations.md.
+        # As in docs/containers.md and docs/memory.md.
         limit_mib = container_mib * 7 // 8 - 64 - self.is_cluster * min(container_mib // 3, 544)
         record_mib = limit_mib if self.is_cache else int(limit_mib * FULL_SHARE)
         self.formula_mib = (5 if self.is_cluster else 4) * record_mib + 512

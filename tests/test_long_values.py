@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import re
 import resource
+import socket
 import subprocess
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 from pathlib import Path
 from threading import Barrier
 
 import grpc
 import pytest
 from confinement import Confinement, why_not
-from logged_servers import Server, Servers, wait_until
+from logged_servers import LONE_MEMBER, Server, Servers, wait_until
 from support import NO_TIME_LIMIT, PROGRAMS, RUN_SECS_MAX, run
 from test_redis_clients import Peer, encode
 
@@ -222,11 +224,11 @@ def test_a_member_relays_a_burst_of_long_values_after_short_ones(start: Callable
 def test_a_client_that_stalls_in_a_long_transaction_is_closed_while_others_wait(start: Callable[..., Server]) -> None:
     server, put = start(), encode([b"SET", b"long", LONGEST * b"v"])
     with closing(server.connect()) as stalled, ThreadPoolExecutor(10) as pool, ExitStack() as stack:
-        # Four puts outgrow the transaction's reservation.
+        # Four puts need the exclusive lane.
         stalled.send(b"MULTI\r\n" + 4 * put)
         assert [stalled.reply() for _ in range(5)] == [OK, *4 * [b"+QUEUED\r\n"]]
         for _ in range(10):
-            pool.submit(stack.enter_context(closing(server.connect())).send, b"MULTI\r\n" + put)
+            pool.submit(stack.enter_context(closing(server.connect())).send, b"MULTI\r\n" + 2 * put)
         assert b"transaction has stalled" in stalled.reply()
         server.kill()
 
@@ -251,3 +253,106 @@ def test_a_busy_pool_keeps_no_memory_for_the_long_values_that_it_once_wrote(star
             assert pool[-1].ask("SET", "long", 100_000 * b"v") == OK
             if len(pool) % 20 == 0:
                 assert {peer.ask("GET", "missing") for peer in pool} == {b"$-1\r\n"}
+
+
+def three_members(start: Callable[..., Server]) -> list[Server]:
+    first = start("--cluster", "--bootstrap", "--partitions=4")
+    members = [first, *(start("--cluster", "--join", first.host) for _ in range(2))]
+    first.wait_for_whole_cluster()
+    return members
+
+
+def hang_in_redis(server: Server, stack: ExitStack) -> None:
+    peer = stack.enter_context(closing(server.connect()))
+    peer.send(15 * (encode([b"GET", b"long"]) + encode([b"GETEX", b"long", b"EX", b"9999"])))
+
+
+def hang_in_grpc(server: Server, stack: ExitStack) -> None:
+    """Begins 30 calls, and reads nothing. The frames are those of RFC 9113, and the headers are literals of RFC 7541."""
+
+    def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
+        return len(body).to_bytes(3) + bytes([kind, flags]) + stream.to_bytes(4) + body
+
+    fields = {":method": "POST", ":scheme": "http", ":path": "/batchkv.v1.RawKV/RawGet", ":authority": "a", "content-type": "application/grpc"}
+    headers = b"".join(bytes([0, len(name)]) + name.encode() + bytes([len(value)]) + value.encode() for name, value in fields.items())
+    calls = (frame(1, 4, stream, headers) + frame(0, 1, stream, b"\0\0\0\0\x06\x12\x04long") for stream in range(1, 61, 2))
+    host, _, port = server.addresses["grpc"].rpartition(":")
+    connection = stack.enter_context(socket.create_connection((host, int(port))))
+    connection.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(4, 0, 0, b"") + b"".join(calls))
+
+
+def exhausted_connections(server: Server) -> int:
+    with closing(HTTPConnection(server.addresses["metrics"].split("/")[2])) as connection:
+        connection.request("GET", "/metrics")
+        closed = re.search(rb'closed_connections_total.*buffers_exhausted"} (\d+)', connection.getresponse().read())
+    return int(closed[1]) if closed else 0
+
+
+@pytest.mark.loaded_cluster
+@pytest.mark.parametrize("hang", [hang_in_redis, hang_in_grpc])
+def test_hung_readers_delay_no_short_command_and_one_of_them_no_long_value(start: Callable[..., Server], hang: Callable[..., None]) -> None:
+    """A command that waited for a hung reader would go on only after the server had closed that reader."""
+    member, value = start(*LONE_MEMBER, "--metrics-listen=127.0.0.1:0"), LONGEST * b"v"
+    assert member.ask("SET", "long", value) == OK
+    with ExitStack() as stack:
+        peer = stack.enter_context(closing(member.connect()))
+        hang(member, stack)
+        for _ in range(5):
+            assert peer.ask("GETEX", "long", "EX", 9999).endswith(value + b"\r\n")
+        for _ in range(30):
+            hang(member, stack)
+        for _ in range(20):
+            lines = ["SET short 1", "GETEX short EX 9", "GET short", "EXPIRE short 9", "GETSET short 1", "GETDEL short"]
+            assert member.pipeline(lines) == [OK, b"$1\r\n1\r\n", b"$1\r\n1\r\n", b":1\r\n", b"$1\r\n1\r\n", b"$1\r\n1\r\n"]
+            assert peer.ask("GETDEL", "short") == peer.ask(*SCRIPT.replace("long", "short").split()) == b"$-1\r\n"
+        assert exhausted_connections(member) == 0
+    check_memory(member)
+
+
+@pytest.mark.loaded_cluster
+def test_members_answer_a_pipeline_of_writes_that_return_long_values(start: Callable[..., Server]) -> None:
+    members, value = three_members(start), LONGEST * b"v"
+    assert members[0].ask("SET", "long", value) == OK
+    replies = members[1].pipeline([*100 * ["GETEX long EX 9999"], "SET long short", "GETDEL long"])
+    assert replies[100:] == [OK, b"$5\r\nshort\r\n"]
+    assert set(replies[:100]) == {b"$%d\r\n%b\r\n" % (LONGEST, value)}
+    for member in members:
+        check_memory(member)
+
+
+@pytest.mark.deployments
+@pytest.mark.loaded_cluster
+def test_members_survive_a_value_that_grows_while_many_clients_await_it(start: Callable[..., Server]) -> None:
+    members, value = three_members(start), LONGEST * b"v"
+    assert members[0].ask("SET", "long", "short") == OK
+    has_begun = Barrier(61)
+
+    def read_until_long(number: int) -> None:
+        lines = 10 * ["GETEX long EX 9999"]
+        members[number % 3].pipeline(lines)
+        has_begun.wait()
+        while (lengths := {len(reply) for reply in members[number % 3].pipeline(lines)}) == {11}:
+            pass
+        assert lengths <= {11, LONGEST + 12}
+
+    with ThreadPoolExecutor(60) as pool:
+        readers = pool.map(read_until_long, range(60))
+        has_begun.wait()
+        assert members[0].ask("SET", "long", value) == OK
+        list(readers)
+    for member in members:
+        check_memory(member)
+
+
+def test_a_transaction_beyond_the_limit_of_a_small_container_is_refused(start: Callable[..., Server]) -> None:
+    server, value = start(), LONGEST * b"v"
+    with closing(server.connect()) as peer:
+        assert peer.ask("MULTI") == OK
+        replies = [peer.ask("SET", f"k{number}", value) for number in range(7)]
+        assert replies[:6] == 6 * [b"+QUEUED\r\n"]
+        assert b"may have 6640981 bytes" in replies[6]
+        assert peer.ask("EXEC").startswith(b"-EXECABORT")
+        assert peer.ask("SET", "long", value) == peer.ask("MULTI") == OK
+        assert {peer.ask("GET", "long") for _ in range(100)} == {b"+QUEUED\r\n"}
+        assert peer.ask("EXEC").count(b"-ERR executed, but the replies exceed 6640981 bytes") == 93
+    check_memory(server)

@@ -32,7 +32,7 @@ async fn serve(stream: &[u8], piece_bytes: usize) {
         map.partitioning(),
         String::new(),
         Default::default(),
-        batchkv_protocol::limits::BUFFER_BYTES_MAX,
+        Arc::new(batchkv_server::budget::Budget::new(u64::MAX)),
         |_, _| (),
     );
     let mut session = Session::new(dispatcher, Arc::new(Stats::new(1)));

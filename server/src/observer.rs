@@ -87,11 +87,6 @@ impl Observer {
             .is_none_or(|slot| slot.get().is_some_and(|is_ready| is_ready()))
     }
 
-    #[cfg(feature = "gateway")]
-    pub(crate) fn is_member(&self) -> bool {
-        self.readiness.is_some()
-    }
-
     /// Up to `count` addresses with their open connections, the most first.
     #[must_use]
     pub fn busiest_addresses(&self, count: usize) -> Vec<(IpAddr, u64)> {

@@ -149,7 +149,7 @@ fn redis_commands_allocate_nothing(executor: &Arc<impl Executor>, map: &Partitio
             map.partitioning(),
             String::new(),
             Default::default(),
-            batchkv_protocol::limits::BUFFER_BYTES_MAX,
+            Arc::new(batchkv_server::budget::Budget::new(u64::MAX)),
             |_, _| (),
         ),
         Arc::new(Stats::new(1)),

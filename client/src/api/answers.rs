@@ -305,6 +305,20 @@ impl Answers {
     pub fn lost(&self) -> Option<&Arc<ConnectionError>> {
         self.replies.iter().find_map(RequestOutcomes::lost)
     }
+
+    /// Whether an operation was refused for this reason, even if it has a later outcome by now.
+    pub(crate) fn has_refusal(&self, reason: Refusal) -> bool {
+        self.replies.iter().any(|reply| reply.has_refusal(reason))
+    }
+
+    /// Replaces the outcomes at `indexes` by those of `later`.
+    pub(crate) fn replace(&mut self, indexes: &[usize], later: Self) {
+        for (&index, mut slot) in indexes.iter().zip(later.slots) {
+            slot.reply += self.replies.len() as u32;
+            self.slots[index] = slot;
+        }
+        self.replies.extend(later.replies);
+    }
 }
 
 impl RequestOutcomes {
@@ -352,6 +366,18 @@ impl RequestOutcomes {
             lost: Some(cause),
             ..Self::with_operations(operations)
         }
+    }
+
+    pub(crate) fn refused(operations: usize, reason: Refusal) -> Self {
+        Self {
+            kept: vec![OwnedOutcome::Refused(0); operations],
+            refusals: vec![reason],
+            ..Self::with_operations(operations)
+        }
+    }
+
+    pub(crate) fn has_refusal(&self, reason: Refusal) -> bool {
+        self.refusals.contains(&reason)
     }
 
     #[inline]

@@ -369,6 +369,24 @@ impl Batch {
         Self::with_capacity(self.entries.len(), self.bytes.len())
     }
 
+    /// A batch of the operations at `indexes`, which must be no scans.
+    pub(crate) fn select(&self, indexes: &[usize]) -> Self {
+        let mut batch = Self {
+            contents: self.contents,
+            ..Self::default()
+        };
+        for &index in indexes {
+            let entry = self.entries[index];
+            let bytes = usize::from(entry.key_bytes) + entry.value_bytes as usize;
+            let at = batch.bytes.len();
+            batch.entries.push(BatchOperation { at, ..entry });
+            batch
+                .bytes
+                .extend_from_slice(&self.bytes[entry.at..][..bytes]);
+        }
+        batch
+    }
+
     /// The length of all operations on the wire, if keys and values are short.
     pub(crate) fn encoded_bytes_min(&self) -> usize {
         2 * self.entries.len() + self.bytes.len()

@@ -8,13 +8,16 @@ use super::remote_caller::RemoteCaller;
 use super::shared_group::{PartSender, SharedGroup};
 use super::wave_sender::WaveSender;
 use super::waves::wait_time_max;
-use crate::api::answers::Answers;
+use crate::api::answers::{Answers, Outcome};
 use crate::api::batch::Batch;
 use crate::api::options::Options;
 use crate::error::ConnectionError;
 use crate::net::connection::FinalCounts;
 use crate::net::connection_pool::ConnectionPool;
+use batchkv_protocol::Refusal;
 use batchkv_protocol::interruptions::{CLOSE_ARRIVAL_TIME, CallerState};
+use std::borrow::Cow;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -57,6 +60,38 @@ impl ExactlyOnce {
         if batch.is_empty() {
             return Answers::default();
         }
+        if remote_caller.is_some() || !batch.has_writes() {
+            return self.send(Cow::Owned(batch), remote_caller).await;
+        }
+        let mut answers = self.send(Cow::Borrowed(&batch), None).await;
+        if answers.has_refusal(Refusal::TooMuchReturned) {
+            Box::pin(self.resend_refused(&batch, &mut answers)).await;
+        }
+        answers
+    }
+
+    /// Resends the operations whose values did not fit into the answers of their groups, while some of them get through.
+    #[cold]
+    async fn resend_refused(&self, batch: &Batch, answers: &mut Answers) {
+        let mut refused = resendable(batch, answers, 0..batch.len());
+        let mut last_progress = Instant::now();
+        while !refused.is_empty() && last_progress.elapsed() < self.sender.options.deadline {
+            let later = self.send(Cow::Owned(batch.select(&refused)), None).await;
+            answers.replace(&refused, later);
+            let left = resendable(batch, answers, refused.iter().copied());
+            if left.len() < refused.len() {
+                last_progress = Instant::now();
+            }
+            refused = left;
+        }
+    }
+
+    /// An owned batch is freed before its answers come.
+    async fn send(
+        &self,
+        batch: Cow<'_, Batch>,
+        remote_caller: Option<Arc<dyn RemoteCaller>>,
+    ) -> Answers {
         let partitioning = self.sender().routes().live().partitioning();
         let deadline = self.sender.options.deadline;
         let bytes = batch.encoded_bytes_min();
@@ -65,7 +100,8 @@ impl ExactlyOnce {
         let caller = remote_caller
             .as_ref()
             .map_or(Caller::Local, |_| Caller::Remote);
-        let (execution, finished) = Execution::new(batch, partitioning, remote_caller);
+        let (execution, finished) = Execution::new(&batch, partitioning, remote_caller);
+        drop(batch);
         let mut patience = deadline + PATIENCE_TIME;
         let _place;
         if may_wait {
@@ -134,4 +170,24 @@ impl ExactlyOnce {
         self.stalled_waves.flush();
         self.sender().pool().close().await
     }
+}
+
+/// The operations among `indexes` that were refused for their values. It leaves out one that a later operation on its key has overtaken.
+fn resendable(
+    batch: &Batch,
+    answers: &Answers,
+    indexes: impl DoubleEndedIterator<Item = usize>,
+) -> Vec<usize> {
+    let mut overtaken_keys = HashSet::new();
+    let mut resendable = Vec::new();
+    for index in indexes.rev() {
+        let key = batch.key(index).bytes();
+        if answers.get(index) != Some(Outcome::Refused(Refusal::TooMuchReturned)) {
+            overtaken_keys.insert(key);
+        } else if !overtaken_keys.contains(key) {
+            resendable.push(index);
+        }
+    }
+    resendable.reverse();
+    resendable
 }

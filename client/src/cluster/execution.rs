@@ -18,6 +18,7 @@ pub(super) struct Execution {
     parts: Vec<PartitionBatch>,
     progress: Mutex<Progress>,
     remote_caller: Option<Arc<dyn RemoteCaller>>,
+    value_bytes_max: Option<u32>,
 }
 
 #[derive(Debug)]
@@ -45,12 +46,12 @@ pub(super) struct DuePart {
 impl Execution {
     /// The execution of a batch that has operations, and the signal that all its parts have ended.
     pub(super) fn new(
-        batch: Batch,
+        batch: &Batch,
         partitioning: Partitioning,
         remote_caller: Option<Arc<dyn RemoteCaller>>,
     ) -> (Arc<Self>, oneshot::Receiver<()>) {
         let (finished, is_finished) = oneshot::channel();
-        let (parts, slots) = split(&batch, partitioning);
+        let (parts, slots) = split(batch, partitioning);
         let progress = Mutex::new(Progress {
             outcomes: parts.iter().map(|_| None).collect(),
             slots,
@@ -61,6 +62,7 @@ impl Execution {
         let execution = Self {
             parts,
             progress,
+            value_bytes_max: remote_caller.as_ref().and_then(|it| it.value_bytes_max()),
             remote_caller,
         };
         (Arc::new(execution), is_finished)
@@ -157,6 +159,11 @@ impl DuePart {
         self.execution.caller_state()
     }
 
+    /// See [`RemoteCaller::value_bytes_max`].
+    pub(super) fn value_bytes_max(&self) -> Option<u32> {
+        self.execution.value_bytes_max
+    }
+
     /// Whether the caller still waits for the answers.
     pub(super) fn is_wanted(&self) -> bool {
         let progress = self.execution.progress();
@@ -174,13 +181,16 @@ impl DuePart {
         }
         loop {
             let cause = outcomes.lost().cloned();
+            let is_resent = outcomes.has_refusal(Refusal::TooMuchReturned);
             self.execution.end(self.at, outcomes);
             self.at = self.part().next?;
-            let Some(cause) = cause else {
-                return self.is_wanted().then_some(self);
+            // A lost part may yet take effect, and refused operations will be resent. No later operation on their keys may overtake them.
+            let operations = self.part().operations.count();
+            outcomes = match cause {
+                Some(cause) => RequestOutcomes::not_sent(operations, cause),
+                None if is_resent => RequestOutcomes::refused(operations, Refusal::TooMuchReturned),
+                None => return self.is_wanted().then_some(self),
             };
-            // The lost part may yet take effect. No later operation on the same keys must overtake it.
-            outcomes = RequestOutcomes::not_sent(self.part().operations.count(), cause);
         }
     }
 }

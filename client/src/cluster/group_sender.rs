@@ -76,6 +76,7 @@ const ANSWER_TIME_MIN: Duration = Duration::from_secs(5);
 ///             versions: false,
 ///             reads: Reads::Linearizable,
 ///             ack: Ack::Quorum,
+///             value_bytes_max: None,
 ///             bytes_max: 100,
 ///             deadline: DEADLINE,
 ///             connection_index: 0,
@@ -312,6 +313,7 @@ impl<G: PartitionGroup> GroupSender<G> {
                 Ack::default()
             },
             versions: needs.versions,
+            value_bytes_max: needs.value_bytes_max,
             ..GroupOptions::default()
         };
         let sending = Sending {

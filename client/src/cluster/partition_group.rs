@@ -56,6 +56,8 @@ pub struct GroupRequirements {
     pub reads: Reads,
     /// How many replicas must have its writes.
     pub ack: Ack,
+    /// The longest value that each operation may return. It excludes [`Reads::Any`].
+    pub value_bytes_max: Option<u32>,
     /// Upper bound on the bytes of its operations.
     pub bytes_max: usize,
     /// How long the sender tries.

@@ -8,4 +8,9 @@ use batchkv_protocol::interruptions::CallerState;
 pub trait RemoteCaller: Debug + Send + Sync {
     /// A departure is final, and withdraws the batch.
     fn caller_state(&self) -> CallerState;
+
+    /// The longest value that each of the batch's operations may return. The caller resends those that are refused for it.
+    fn value_bytes_max(&self) -> Option<u32> {
+        None
+    }
 }

@@ -24,6 +24,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use tokio::time::Instant;
 
+/// The most bytes that the limits of a shared group's operations allow together. Each replica holds the returned values.
+const LIMITED_BYTES_MAX: usize = 4 << 20;
+
 /// Packs parts into groups, and sends these.
 #[derive(Debug)]
 pub(super) struct PartSender {
@@ -52,7 +55,7 @@ impl PartSender {
 
     /// Groups of one kind follow each other on one connection, so that their leader takes them into the same round.
     pub(super) fn send(self: &Arc<Self>, mut parts: Vec<DuePart>) {
-        parts.sort_by_key(|due| due.part().group_kind());
+        parts.sort_by_key(|due| (due.part().group_kind(), due.value_bytes_max()));
         // On one connection, the reads of a server arrive together and share a confirmation of its leaders.
         let are_few_reads = parts.iter().all(|due| due.part().group_kind().only_reads)
             && fits(parts.iter().map(|due| due.part().operations.bytes()).sum());
@@ -82,6 +85,7 @@ impl PartSender {
 pub(crate) struct SharedGroup {
     sender: Arc<PartSender>,
     kind: GroupKind,
+    value_bytes_max: Option<u32>,
     connection_index: usize,
     bytes: usize,
     parts: Vec<GroupPart>,
@@ -104,6 +108,7 @@ impl SharedGroup {
         let mut group = Self {
             sender: Arc::clone(sender),
             kind: first.part().group_kind(),
+            value_bytes_max: first.value_bytes_max(),
             connection_index,
             bytes: 0,
             parts: Vec::new(),
@@ -116,7 +121,12 @@ impl SharedGroup {
     }
 
     fn can_take(&self, due: &DuePart) -> bool {
-        due.part().group_kind() == self.kind && fits(self.bytes + due.part().operations.bytes())
+        let operations = self.operations() + due.part().operations.count();
+        let limited_bytes = operations * self.value_bytes_max.unwrap_or(0) as usize;
+        due.part().group_kind() == self.kind
+            && due.value_bytes_max() == self.value_bytes_max
+            && fits(self.bytes + due.part().operations.bytes())
+            && limited_bytes <= LIMITED_BYTES_MAX
     }
 
     fn add(&mut self, due: DuePart) {
@@ -194,6 +204,7 @@ impl PartitionGroup for SharedGroup {
                 options.reads
             },
             ack: options.ack,
+            value_bytes_max: self.value_bytes_max,
             bytes_max: self.bytes,
             deadline: options.deadline,
             connection_index: self.connection_index,

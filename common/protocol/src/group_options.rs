@@ -1,13 +1,14 @@
 //! The options of groups: the flags, and the values before the operations that some flags need.
 //!
 //! ```text
-//! flags   := sum of   1 sequence   2 any   4 all   8 leader   16 versions   32 opens   64 scans
+//! flags   := sum of   1 sequence   2 any   4 all   8 leader   16 versions   32 opens   64 scans   128 limited
 //! options := [session number floor] with the flag sequence
 //!            [entry]                with the flag any
 //!            [records]              with the flag scans
+//!            [bytes]                with the flag limited
 //! ```
 //!
-//! The group's `length` counts the options. A server that does not know a flag can therefore skip them with the operations.
+//! The group's `length` counts the options.
 //! All flags except *scans* need the feature [`FEATURE_CLUSTER`](crate::control::FEATURE_CLUSTER). Servers without it refuse
 //! the group.
 //!
@@ -31,10 +32,14 @@
 //!   - The answer has at most `records` records and [`SCAN_BYTES_MAX`](crate::limits::SCAN_BYTES_MAX) bytes, see
 //!     [`Records`](crate::answer::Records). Each record is as it was at some moment of the scan.
 //!   - This flag needs the feature [`FEATURE_SCANS`](crate::control::FEATURE_SCANS). Servers without it refuse the group.
+//! - *limited*, not with *any*: no answer has a value of more than `bytes`.
+//!   - An operation that would return a longer one is refused with [`TooMuchReturned`](crate::Refusal::TooMuchReturned).
+//!     So are the group's later operations on that key, so that the client can resend them in their order.
+//!   - Members set it for the operations that they forward, once all members know it. Servers of 0.1.3 refuse the group.
 
 use crate::frame::{Malformed, within};
 pub use crate::limits::VERSION_BYTES;
-use crate::limits::{OPENING_BYTES, SCAN_RECORDS_MAX};
+use crate::limits::{FRAME_BYTES_MAX, OPENING_BYTES, SCAN_RECORDS_MAX};
 use crate::wire::{Reader, VARINT_BYTES_MAX, put_varint};
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -52,7 +57,8 @@ pub const VERSIONS: u8 = 16;
 pub const OPENS: u8 = 32;
 /// Flag: the group's gets are scans.
 pub const SCANS: u8 = 64;
-const KNOWN: u8 = SEQUENCE | ANY | ALL | LEADER | VERSIONS | OPENS | SCANS;
+/// Flag: the length of returned values is limited.
+pub const LIMITED: u8 = 128;
 
 /// The expected version of an unconditional put.
 pub const ANY_VERSION: u64 = u64::MAX;
@@ -62,7 +68,7 @@ pub const RESTORED: u64 = 1 << 63;
 
 /// The bytes that replace the operations in a group that opens a session.
 pub(crate) const OPENING: [u8; OPENING_BYTES] = [3, 0, 0];
-/// Longest options: the three integers of a sequence, and an entry.
+/// Longest options: the three integers of a sequence, and an entry or a limit.
 pub(crate) const OPTIONS_BYTES_MAX: usize = 4 * VARINT_BYTES_MAX;
 
 /// Identifies a group within a session, and says which answers the client has.
@@ -106,12 +112,8 @@ pub struct GroupOptions {
     /// The group's gets are scans for at most this many records each, from 1 to [`SCAN_RECORDS_MAX`]. The group has no other
     /// options.
     pub scan: Option<u32>,
-}
-
-/// Whether all `flags` are known. Others may have a meaning in a later version of the protocol.
-#[must_use]
-pub fn are_known(flags: u8) -> bool {
-    flags & !KNOWN == 0
+    /// The longest value that an answer may have. It excludes `any`.
+    pub value_bytes_max: Option<u32>,
 }
 
 impl GroupOptions {
@@ -123,6 +125,7 @@ impl GroupOptions {
         versions: false,
         opens: true,
         scan: None,
+        value_bytes_max: None,
     };
 
     /// The group's flags.
@@ -140,13 +143,14 @@ impl GroupOptions {
             | flag(self.versions, VERSIONS)
             | flag(self.opens, OPENS)
             | flag(self.scan.is_some(), SCANS)
+            | flag(self.value_bytes_max.is_some(), LIMITED)
     }
 
     /// Reads the options at the start of a group's body. Returns them and their length; the operations follow. A group that opens
     /// a session has no options.
     ///
     /// # Errors
-    /// When a flag is unknown or not allowed with the others; when the body ends inside the options; when a sequence's floor is
+    /// When a flag is not allowed with the others; when the body ends inside the options; when a sequence's floor is
     /// above its number; or when a scan asks for no records or too many.
     pub fn read(flags: u8, body: &[u8]) -> Result<(Self, usize), Malformed> {
         let ack = match flags & (ALL | LEADER) {
@@ -156,7 +160,8 @@ impl GroupOptions {
             _ => return Err(unknown(flags)),
         };
         let stands_alone = |flag| flags & flag == 0 || flags == flag;
-        if !are_known(flags) || !stands_alone(OPENS) || !stands_alone(SCANS) {
+        if !stands_alone(OPENS) || !stands_alone(SCANS) || flags & (ANY | LIMITED) == ANY | LIMITED
+        {
             return Err(unknown(flags));
         }
         let mut reader = Reader { bytes: body, at: 0 };
@@ -172,6 +177,10 @@ impl GroupOptions {
             0 => None,
             _ => Some(read_scan(&mut reader)?),
         };
+        let value_bytes_max = match flags & LIMITED {
+            0 => None,
+            _ => Some(reader.count(FRAME_BYTES_MAX, "limit of values")? as u32),
+        };
         let options = Self {
             sequence,
             any,
@@ -179,6 +188,7 @@ impl GroupOptions {
             versions: flags & VERSIONS != 0,
             opens: flags & OPENS != 0,
             scan,
+            value_bytes_max,
         };
         Ok((options, reader.at))
     }
@@ -190,7 +200,9 @@ impl GroupOptions {
             at = put_varint(bytes, at, sequence.number);
             at = put_varint(bytes, at, sequence.floor);
         }
-        let number = self.any.or(self.scan.map(u64::from));
+        let number = self
+            .any
+            .or(self.scan.or(self.value_bytes_max).map(u64::from));
         number.map_or(at, |number| put_varint(bytes, at, number))
     }
 }

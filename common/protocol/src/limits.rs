@@ -24,9 +24,6 @@ pub const DEADLINE_MILLIS_MAX: u64 = i64::MAX as u64;
 /// Most keys in a page of a listing.
 pub const LIST_KEYS_MAX: u32 = 10_000;
 
-/// Most bytes of values that the updates of one group return in a cluster. Each replica holds them in memory.
-pub const RETURNED_BYTES_MAX: usize = 64 << 20;
-
 /// Longest frame with more than one answer, including the length prefix. It is small enough to stay in the second-level
 /// cache while it is processed. Frames of 16 KiB cost a third of the throughput.
 pub const FRAME_BYTES: usize = 64 << 10;

@@ -14,9 +14,11 @@ const UNLIMITED: u64 = u64::MAX;
 
 /// The sender can apply updates, and proposals with a time.
 pub(crate) const FEATURE_UPDATES: u64 = 2;
+/// The sender can apply proposals with [limits](crate::ReturnLimits), and knows the flag for them.
+pub(crate) const FEATURE_RETURN_LIMITS: u64 = 64;
 /// Every member announces the values 1, 2 and 4, because members of 0.1.3 expect them. The value 1 says that the sender admits puts by
 /// the free memory of all replicas. The value 4 says that no program without updates can return under its id, or join through it.
-pub(crate) const FEATURES: u64 = 1 | FEATURE_UPDATES | 4;
+pub(crate) const FEATURES: u64 = 1 | FEATURE_UPDATES | 4 | FEATURE_RETURN_LIMITS;
 /// No feature, but a state: the sender holds a partition twice while a snapshot replaces it, so its free memory is too low for the moment.
 /// A sender with a full disk sets it too, because its free memory does not follow the others' writes.
 pub(crate) const HAS_DUPLICATES: u64 = 8;

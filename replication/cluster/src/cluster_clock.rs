@@ -3,11 +3,13 @@
 //! It advances by the monotonic clock, from an origin that the event loop takes from `node::member_clocks`.
 //! So no proposal sees a step of the wall clock before that step was compared with the other members' clocks.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use batchkv_protocol::Refusal;
 use tokio::time::Instant;
+
+use crate::directory::FeatureLevel;
 
 const UNKNOWN: u64 = u64::MAX;
 
@@ -17,15 +19,16 @@ pub struct ClusterClock {
     started: Instant,
     /// The time at `started`, in microseconds since 1970.
     origin_micros: AtomicU64,
-    has_updates: AtomicBool,
+    /// The directory's [`FeatureLevel`].
+    feature_level: AtomicU8,
 }
 
 impl ClusterClock {
-    pub(crate) fn new(has_updates: bool) -> Self {
+    pub(crate) fn new(feature_level: FeatureLevel) -> Self {
         Self {
             started: Instant::now(),
             origin_micros: UNKNOWN.into(),
-            has_updates: has_updates.into(),
+            feature_level: AtomicU8::new(feature_level as u8),
         }
     }
 
@@ -34,7 +37,7 @@ impl ClusterClock {
     /// # Errors
     /// `NoUpdates` while a member may not understand proposals with a time, and `Busy` while the time is not known yet.
     pub fn now(&self) -> Result<u64, Refusal> {
-        if !self.has_updates.load(Ordering::Relaxed) {
+        if !self.has(FeatureLevel::Updates) {
             return Err(Refusal::NoUpdates);
         }
         let time = self.time().ok_or(Refusal::Busy)?;
@@ -58,8 +61,18 @@ impl ClusterClock {
             .store(origin.as_micros() as u64, Ordering::Relaxed);
     }
 
-    /// Allows proposals with a time, for good. Returns whether they were refused so far.
-    pub(crate) fn enable_updates(&self) -> bool {
-        !self.has_updates.swap(true, Ordering::Relaxed)
+    /// Whether all members know [`ReturnLimits`](crate::ReturnLimits).
+    #[must_use]
+    pub fn has_return_limits(&self) -> bool {
+        self.has(FeatureLevel::ReturnLimits)
+    }
+
+    pub(crate) fn has(&self, level: FeatureLevel) -> bool {
+        self.feature_level.load(Ordering::Relaxed) >= level as u8
+    }
+
+    /// Allows the proposals of this level, for good.
+    pub(crate) fn enable(&self, level: FeatureLevel) {
+        self.feature_level.fetch_max(level as u8, Ordering::Relaxed);
     }
 }

@@ -81,20 +81,6 @@ where
     })
 }
 
-/// As [`decode`], for a value with the same layout in two formats. Also returns whether it has the later one.
-pub(crate) fn decode_either<'a, T>(
-    what: &'static str,
-    [earlier, later]: [u8; 2],
-    bytes: &'a [u8],
-) -> Result<(T, bool), Malformed>
-where
-    T: SchemaRead<'a, Standard, Dst = T>,
-{
-    let is_later = bytes.first() != Some(&earlier);
-    let value = decode(what, if is_later { later } else { earlier }, bytes)?;
-    Ok((value, is_later))
-}
-
 pub(crate) fn within(
     what: &'static str,
     value: usize,

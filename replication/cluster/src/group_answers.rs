@@ -4,8 +4,10 @@
 use crate::limits::VERSION_BYTES;
 use crate::outcome::WriteOutcome;
 use crate::replica_reader::ReplicaReader;
+use crate::return_limits::ReturnLimits;
+use ahash::HashSet;
 use batchkv_protocol::record::UpdateAnswer;
-use batchkv_protocol::{Answer, AnswerBuffer, AnswerSink, Counters, Operation, Position};
+use batchkv_protocol::{Answer, AnswerBuffer, AnswerSink, Counters, Operation, Position, Refusal};
 use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation, Exportable};
 
 /// The applied writes of a group, with their outcomes.
@@ -19,6 +21,8 @@ pub struct AppliedWrites<'a> {
     pub outcomes: &'a [WriteOutcome],
     /// Whether the client asks for versions: after the values of gets, and for stored values.
     pub versions: bool,
+    /// The limits on the values of all the group's operations.
+    pub limits: ReturnLimits,
 }
 
 /// Answers all operations of a group. Writes are answered as they were `written`, and gets from the current records,
@@ -38,6 +42,9 @@ pub fn answer_group<'g, E: Exportable>(
     // For each write so far, the answer of the gets after it, and where `kept` has that answer.
     let mut after_writes = Vec::with_capacity(written.positions.len());
     let mut gets = Vec::new();
+    let too_much = WriteOutcome::refused(Refusal::TooMuchReturned);
+    let mut refused_keys = HashSet::default();
+    let mut limits = written.limits;
     for placed in group {
         let is_next = |position: u16| u32::from(position) == placed.position.operation;
         if let Some((_, write)) = answered_gets.next_if(|(position, _)| is_next(*position)) {
@@ -55,13 +62,25 @@ pub fn answer_group<'g, E: Exportable>(
             written.answer(placed.position, outcome, &refuse, &mut kept);
             count(outcome, &mut counters);
             after_writes.push((answer_after(placed.operation, outcome, &refuse), None));
+            limits.total_bytes = limits
+                .total_bytes
+                .saturating_sub(outcome.value_bytes() as u64);
+            if *outcome == too_much {
+                refused_keys.insert(placed.operation.key().bytes());
+            }
+        } else if refused_keys.contains(placed.operation.key().bytes()) {
+            // The client resends the refused write, and this get must see it.
+            kept.answer(placed.position, Answer::Refused(Refusal::TooMuchReturned));
+            counters.refused += 1;
         } else {
             gets.push(placed);
         }
     }
     let mut left = gets.len();
     for chunk in gets.chunks(CHUNK_OPERATIONS) {
-        reader.read(chunk, written.versions, &mut kept, &mut counters);
+        limits.read(&mut kept, &mut counters, |answers, counters| {
+            reader.read(chunk, written.versions, answers, counters)
+        });
         left -= chunk.len();
         kept.expect(left);
     }

@@ -1,6 +1,7 @@
 //! Outcomes of a group's writes, as plain data.
 
 use crate::limits::{SHORT_ANSWER_BYTES, SHORT_GROUP_BYTES_MAX};
+use batchkv_protocol::Refusal;
 use std::sync::Arc;
 use wincode::{SchemaRead, SchemaWrite};
 
@@ -62,13 +63,24 @@ impl WriteOutcome {
         outcomes.iter().map(counted_bytes).sum::<usize>() > SHORT_GROUP_BYTES_MAX
     }
 
-    /// Its size in memory, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        let value_bytes = match self {
+    pub(crate) fn refused(reason: Refusal) -> Self {
+        Self::Refused {
+            code: reason.code(),
+            number: reason.number().unwrap_or(0),
+        }
+    }
+
+    /// The length of its value, or of its encoded answer.
+    pub(crate) fn value_bytes(&self) -> usize {
+        match self {
             Self::Value { value, .. } | Self::Updated(value) => value.len(),
             _ => 0,
-        };
-        size_of::<Self>() + value_bytes
+        }
+    }
+
+    /// Its size in memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.value_bytes()
     }
 }
 

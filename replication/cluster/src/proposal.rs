@@ -17,6 +17,7 @@
 //!           | format 1 | 2                                          consistency marker
 //!           | format 1 | 3 version                                  later writes get versions above this one
 //!           | format 1 | 4 time | the fields of kind 1               writes at the leader's time, or only that time
+//!           | format 1 | 5 each total | the fields of kind 4         the same, with limits on the bytes of returned values
 //! sequence := 0 | 1 session number floor
 //! write    := 0 key value            put
 //!           | 1 key                  delete
@@ -31,6 +32,7 @@
 
 use crate::codec::{self, Malformed, RESERVE_BYTES_MAX, within};
 use crate::limits::{KEY_BYTES_MAX, OPERATIONS_PER_GROUP_MAX, PROPOSAL_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::return_limits::ReturnLimits;
 use ahash::HashMap;
 use batchkv_protocol::record::{Change, Expiry, Update, When};
 use batchkv_protocol::{Key, Operation, Sequence};
@@ -39,6 +41,7 @@ use wincode::{SchemaRead, SchemaWrite};
 const FORMAT: u8 = 1;
 const WRITES_TAG: u8 = 1;
 const TIMED_WRITES_TAG: u8 = 4;
+const LIMITED_WRITES_TAG: u8 = 5;
 
 const _: () = assert!(OPERATIONS_PER_GROUP_MAX * size_of::<Write<'_>>() <= RESERVE_BYTES_MAX);
 
@@ -64,6 +67,17 @@ pub enum Proposal<'a> {
     },
     /// As [`Writes`](Self::Writes), but it first advances the partition's time, and may have no writes.
     TimedWrites {
+        /// The leader's time, in milliseconds since 1970.
+        time: u64,
+        /// Identifies the group, if its client may resend it.
+        sequence: Option<Sequence>,
+        /// The writes, in the group's order.
+        writes: Vec<Write<'a>>,
+    },
+    /// As [`TimedWrites`](Self::TimedWrites), but it refuses each write whose value exceeds the limits, and later writes of that key.
+    LimitedWrites {
+        /// The limits on returned values.
+        limits: ReturnLimits,
         /// The leader's time, in milliseconds since 1970.
         time: u64,
         /// Identifies the group, if its client may resend it.
@@ -218,7 +232,7 @@ impl<'a> Proposal<'a> {
 
     fn check(&self) -> Result<(), Malformed> {
         let (writes, min) = match self {
-            Self::Writes { writes, .. } => (writes, 1),
+            Self::Writes { writes, .. } | Self::LimitedWrites { writes, .. } => (writes, 1),
             Self::TimedWrites { writes, .. } => (writes, 0),
             _ => return Ok(()),
         };
@@ -234,7 +248,14 @@ impl<'a> Proposal<'a> {
 
 /// Whether these bytes begin as a proposal of writes, with or without a time.
 pub(crate) fn is_of_writes(bytes: &[u8]) -> bool {
-    matches!(bytes, [FORMAT, WRITES_TAG | TIMED_WRITES_TAG, ..])
+    matches!(
+        bytes,
+        [
+            FORMAT,
+            WRITES_TAG | TIMED_WRITES_TAG | LIMITED_WRITES_TAG,
+            ..
+        ]
+    )
 }
 
 fn check_length(bytes: &[u8]) -> Result<(), Malformed> {

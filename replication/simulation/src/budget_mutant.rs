@@ -15,6 +15,8 @@ pub enum BudgetMutant {
     LaggingVoterCounts,
     /// A member forgets that a snapshot did not fit, and receives it again.
     SnapshotRepeats,
+    /// A replica executes an update although it has refused an earlier operation on the key for its long value.
+    RefusalOvertaken,
     /// A leader releases no long outcome.
     OutcomesNeverReleased,
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use batchkv_client::protocol::limits::{BUFFER_BYTES_MAX, DRAIN_TIME_MAX};
+use batchkv_client::protocol::limits::DRAIN_TIME_MAX;
 use batchkv_security::{FAILED_LOGIN_TIME, PeerAccess, Rejected, Rights, SecureStream};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Frame, Incoming};
@@ -44,8 +44,8 @@ const REFUSAL_TIME: Duration = Duration::from_secs(1);
 /// Time between two signs of life of an HTTP/2 client that the gateway asks for, and the time limit for its answer.
 const PING_PERIOD: Duration = Duration::from_secs(60);
 const PING_TIME: Duration = Duration::from_secs(20);
-/// The window of the n-th open HTTP/2 connection is the connections' memory, divided by n and by this number.
-const WINDOWS_PART: u64 = 16;
+/// The window of the n-th open HTTP/2 connection is the memory of the buffers, divided by n and by this number.
+const WINDOWS_PART: u64 = 7;
 /// The concurrent calls of the n-th open HTTP/2 connection are the n-th part of the first number, within the other two. Each call
 /// of a client that does not read keeps some KiB, and the server cannot stop reading: flow control arrives between the calls.
 const SHARED_STREAMS: u32 = 1600;
@@ -266,7 +266,7 @@ impl Connection {
         let (open, connection) = (self.gateway.grpc_connections.clone(), self.clone());
         let number = Arc::strong_count(&open) as u32 - 1;
         let streams = (SHARED_STREAMS / number).clamp(STREAMS_MIN, STREAMS_MAX);
-        let all_bytes = self.backend().buffer_bytes_max().min(BUFFER_BYTES_MAX) / WINDOWS_PART;
+        let all_bytes = self.backend().buffer_bytes_max() / WINDOWS_PART;
         let window_bytes = (all_bytes as u32 / number / streams).max(WINDOW_BYTES_PER_STREAM);
         let service = service_fn(move |request| {
             let connection = connection.clone();
@@ -322,7 +322,7 @@ impl Connection {
         let (head, data) = RIGHTS.scope(rights, response).await.into_parts();
         let response = match self
             .memory
-            .count_until_sent(data, memory.reservation.clone())
+            .count_until_sent(data, Some(memory.reservation.clone()))
         {
             Some(data) => Response::from_parts(head, data),
             None => http::fault_response(&exhausted(is_write, self.backend()), &Body::empty()),
@@ -345,9 +345,11 @@ impl Connection {
             Some("RawPut" | "RawDelete" | "RawUpdate" | "RawBatch")
         );
         let request = request.map(|incoming| self.body(incoming, true, &memory));
-        let mut reservation = memory.reservation.clone();
-        let response =
-            RESERVATION.scope(reservation.clone(), self.gateway.services.respond(request));
+        let mut reservation = Some(memory.reservation.clone());
+        let response = RESERVATION.scope(
+            memory.reservation.clone(),
+            self.gateway.services.respond(request),
+        );
         let response = RIGHTS.scope(rights, response);
         let response = if is_write {
             let written = self.departure.unless_departed(response).await;

@@ -28,4 +28,4 @@ pub use connections::{Gateway, Protocol, refuse};
 pub use departure::DepartureDetector;
 pub use memory::SHORT_BYTES_MAX;
 pub use metered_stream::ReadMeter;
-pub use store::{Backend, RequestReservation, RequestReservationFactory};
+pub use store::{Backend, RESPONSE_BYTES_MAX, RequestReservation, RequestReservationFactory};

@@ -27,7 +27,7 @@ pub(crate) type MemoryShare = Box<dyn FnMut(usize) -> bool + Send>;
 /// The bytes of a connection's requests and responses.
 pub(crate) struct ConnectionMemory {
     bytes: Mutex<(usize, MemoryShare)>,
-    reservations: Option<RequestReservationFactory>,
+    reservations: RequestReservationFactory,
     unsent_bytes: watch::Sender<usize>,
     /// Queues the waiting requests, so that a sent response wakes only one.
     order: tokio::sync::Mutex<()>,
@@ -39,10 +39,7 @@ pub(crate) struct ConnectionMemory {
 }
 
 impl ConnectionMemory {
-    pub(crate) fn new(
-        share: MemoryShare,
-        reservations: Option<RequestReservationFactory>,
-    ) -> Arc<Self> {
+    pub(crate) fn new(share: MemoryShare, reservations: RequestReservationFactory) -> Arc<Self> {
         Arc::new(Self {
             bytes: Mutex::new((0, share)),
             reservations,
@@ -65,10 +62,7 @@ impl ConnectionMemory {
         Arc::new(RequestMemory {
             connection: self.clone(),
             bytes: AtomicUsize::new(0),
-            reservation: self
-                .reservations
-                .as_ref()
-                .map(|new_reservation| new_reservation()),
+            reservation: (self.reservations)(),
         })
     }
 
@@ -153,7 +147,7 @@ pub(crate) fn exhausted(may_have_written: bool, backend: &dyn Backend) -> Fault 
 pub(crate) struct RequestMemory {
     connection: Arc<ConnectionMemory>,
     bytes: AtomicUsize,
-    pub(crate) reservation: Option<Arc<dyn RequestReservation>>,
+    pub(crate) reservation: Arc<dyn RequestReservation>,
 }
 
 impl RequestMemory {

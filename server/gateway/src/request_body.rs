@@ -67,8 +67,7 @@ impl RequestBody {
     /// A longer body than allowed is refused without being read.
     fn reservation_for(&self, bytes: usize) -> Option<SendFuture<'static, ()>> {
         let is_long = (SHORT_BYTES_MAX + 1..=MESSAGE_BYTES_MAX).contains(&bytes);
-        let reservation = self.memory.reservation.as_ref().filter(|_| is_long)?;
-        Some(reservation.wait_for_request(bytes))
+        is_long.then(|| self.memory.reservation.wait_for_request(bytes))
     }
 
     /// The length of the whole body, as far as its next `data` tells.

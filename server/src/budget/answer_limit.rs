@@ -1,13 +1,10 @@
-//! The bound on the length of a connection's next answer, while the server has little memory for connections.
+//! The bound on the length of a connection's next answer, which its [reservation](super::reservation) sets.
 
 #[cfg(any(feature = "dispatch", feature = "cluster"))]
 use batchkv_protocol::{
     Operation,
     record::{Change, Returns, Update},
 };
-
-/// A request or an answer up to this length never waits for memory.
-pub(crate) const SHORT_BYTES_MAX: usize = 20 << 10;
 
 /// A longer answer is withheld. It is produced again when the connection has the memory for it.
 #[derive(Debug, Clone, Copy)]
@@ -28,7 +25,6 @@ impl AnswerLimit {
     }
 
     /// Whether an answer of `bytes` may be produced. Otherwise it counts as withheld.
-    #[cfg(feature = "dispatch")]
     #[inline(always)]
     pub(crate) fn allows(&mut self, bytes: usize) -> bool {
         if bytes > self.bytes_max {

@@ -14,17 +14,20 @@ pub(super) struct ForwardedCaller {
     guard: Weak<dyn Any + Send + Sync>,
     began: Instant,
     interruptions: Arc<Interruptions>,
+    value_bytes_max: Option<u32>,
 }
 
 impl ForwardedCaller {
     pub(super) fn new(
         guard: Weak<dyn Any + Send + Sync>,
         interruptions: Arc<Interruptions>,
+        value_bytes_max: Option<u32>,
     ) -> Arc<Self> {
         Arc::new(Self {
             guard,
             began: now(),
             interruptions,
+            value_bytes_max,
         })
     }
 
@@ -47,6 +50,10 @@ impl RemoteCaller for ForwardedCaller {
             return CallerState::Uncertain;
         }
         CallerState::Connected
+    }
+
+    fn value_bytes_max(&self) -> Option<u32> {
+        self.value_bytes_max
     }
 }
 

@@ -6,18 +6,15 @@ use std::any::Any;
 use std::sync::Arc;
 
 use batchkv_client::error::Loss;
-use batchkv_client::{Answers, Batch, Client, ConnectionError, Options, Outcome};
-use batchkv_protocol::Refusal;
+use batchkv_client::{Answers, Batch, Client, ConnectionError, Options};
 use batchkv_protocol::interruptions::Interruptions;
 use batchkv_security::AccessControl;
 use tokio::runtime::Handle;
 use tokio::sync::{OnceCell, Semaphore};
-use tokio::task::JoinSet;
 
 use super::forwarded_caller::ForwardedCaller;
 #[cfg(feature = "cluster")]
 use super::record_count::{count, retry};
-use super::value_budget::{AwaitedValues, BatchPart, ValueBudget};
 use crate::budget::connection_limit::member_id;
 
 /// Most batches of hints in flight.
@@ -30,7 +27,6 @@ pub(super) struct Forwarder {
     client: OnceCell<Client>,
     /// Runs the client's connections.
     runtime: Handle,
-    pub(super) values: ValueBudget,
     hints: Semaphore,
     interruptions: Arc<Interruptions>,
 }
@@ -39,7 +35,6 @@ impl Forwarder {
     pub(super) fn start(
         address: String,
         access: AccessControl,
-        values: ValueBudget,
         interruptions: Arc<Interruptions>,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -47,80 +42,31 @@ impl Forwarder {
             access,
             client: OnceCell::new(),
             runtime: Handle::current(),
-            values,
             hints: Semaphore::new(HINTS_MAX),
             interruptions,
         })
     }
 
-    /// A caller that waits for a batch from now on, until it drops `guard`.
-    pub(super) fn caller(&self, guard: &Arc<impl Any + Send + Sync>) -> Arc<ForwardedCaller> {
+    /// A caller that waits for a batch from now on, until it drops `guard`. The leaders refuse longer values than `value_bytes_max`.
+    pub(super) fn caller(
+        &self,
+        guard: &Arc<impl Any + Send + Sync>,
+        value_bytes_max: Option<u32>,
+    ) -> Arc<ForwardedCaller> {
         let guard = Arc::downgrade(guard);
-        ForwardedCaller::new(guard, Arc::clone(&self.interruptions))
+        ForwardedCaller::new(guard, Arc::clone(&self.interruptions), value_bytes_max)
     }
 
-    /// The answers to a batch in which `count` operations return values.
-    pub(super) async fn execute(self: &Arc<Self>, count: usize, batch: Batch) -> Answers {
-        let values = AwaitedValues {
-            count,
-            bytes_each: 0,
-        };
+    /// The answers to a batch that returns no values.
+    pub(super) async fn execute(&self, batch: Batch) -> Answers {
         let guard = Arc::new(());
-        self.execute_awaiting(values, batch, self.caller(&guard))
-            .await
+        self.send(batch, self.caller(&guard, None)).await
     }
 
-    /// At each timeout, a batch that waits for memory is refused if its caller has left.
-    pub(super) async fn execute_awaiting(
-        self: &Arc<Self>,
-        values: AwaitedValues,
-        batch: Batch,
-        caller: Arc<ForwardedCaller>,
-    ) -> Answers {
+    pub(super) async fn send(&self, batch: Batch, caller: Arc<ForwardedCaller>) -> Answers {
         if batch.is_empty() {
             return Answers::default();
         }
-        if let Some(_permits) = self.values.try_common(values) {
-            return self.send(batch, caller).await;
-        }
-        let mut parts = JoinSet::new();
-        for (partition, BatchPart { indexes, batch }) in self.values.split(batch) {
-            let forwarder = Arc::clone(self);
-            let caller = Arc::clone(&caller);
-            parts.spawn(async move {
-                let answers = forwarder.send_part(partition, batch, values.bytes_each, caller);
-                (indexes, answers.await)
-            });
-        }
-        Answers::joined(parts.join_all().await)
-    }
-
-    async fn send_part(
-        &self,
-        partition: u32,
-        batch: Batch,
-        bytes_each: usize,
-        caller: Arc<ForwardedCaller>,
-    ) -> Answers {
-        let permits = self
-            .values
-            .of_partition(partition, &batch, bytes_each, || caller.is_waiting());
-        let Some(_permits) = permits.await else {
-            return Answers::refused(batch.len(), Refusal::Busy);
-        };
-        let answers = self.send(batch, caller).await;
-        let is_answered = match answers.get(0) {
-            Some(Outcome::Refused(reason)) => !reason.passes(),
-            Some(Outcome::WrongOwner(_) | Outcome::Unknown | Outcome::NotSent) | None => false,
-            Some(_) => true,
-        };
-        if is_answered {
-            self.values.count_answered(partition);
-        }
-        answers
-    }
-
-    async fn send(&self, batch: Batch, caller: Arc<ForwardedCaller>) -> Answers {
         let operations = batch.len();
         let client = match self.client().await {
             Ok(client) => client,
@@ -134,7 +80,7 @@ impl Forwarder {
         let forwarder = Arc::clone(self);
         tokio::spawn(async move {
             if let Ok(_permit) = forwarder.hints.try_acquire() {
-                forwarder.execute(0, batch).await;
+                forwarder.execute(batch).await;
             }
         });
     }

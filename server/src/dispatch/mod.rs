@@ -12,20 +12,19 @@
 pub(crate) mod batch_executor;
 mod forwarded_caller;
 mod forwarder;
-mod length_estimate;
 mod own_records;
 mod pipeline;
 mod plan;
+mod queue;
 #[cfg(feature = "cluster")]
 mod record_count;
 mod store_figures;
-mod value_budget;
+mod value_allowance;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::{
     Answer, AnswerSink as _, Counters, Found, Operation, Partitioning, Position, Refusal,
 };
@@ -35,18 +34,42 @@ use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation};
 use self::forwarder::Forwarder;
 pub(crate) use self::pipeline::{Drained, Pipeline};
 use self::store_figures::Census;
-use self::value_budget::ValueBudget;
+use crate::budget::Budget;
 use crate::budget::answer_limit::AnswerLimit;
-use crate::budget::reservations::BufferReservation;
-use crate::budget::shared_reservation::SharedReservation;
+use crate::budget::lanes::Purpose;
+use crate::budget::reservation::Reservation;
 use crate::dispatch::batch_executor::BatchExecutor;
 use crate::executor::batch_answers::BatchAnswers;
 use crate::executor::commit_wait::{CommitWait, LogPosition, ReleaseDecision};
 use crate::executor::member_api::MemberApi;
 use crate::executor::{SendFuture, clock};
 
-/// The most memory that a batch reserves for its values: those of a whole gRPC response.
-const RESERVATION_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
+/// The most bytes of values in a response of HTTP or gRPC.
+pub(crate) const RESPONSE_BYTES_MAX: usize = 3 << 20;
+
+/// The reservation of a call of HTTP or gRPC, which its body, its batches and its response use in turn.
+#[derive(Debug, Clone)]
+pub struct CallReservation(Arc<Mutex<Reservation>>);
+
+impl CallReservation {
+    #[cfg(feature = "gateway")]
+    pub(crate) fn new(reservation: Reservation) -> Self {
+        Self(Arc::new(Mutex::new(reservation)))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Reservation> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until it covers at least `length`.
+    pub(crate) async fn cover(&self, purpose: Purpose, length: usize) {
+        if !self.lock().try_cover(purpose, length) {
+            let grant = self.lock().wait(purpose, length);
+            let grant = grant.await;
+            self.lock().accept(grant);
+        }
+    }
+}
 
 /// Tells whether a key is meant.
 pub(crate) type KeyChoice<'a> = &'a (dyn Fn(&[u8]) -> bool + Sync);
@@ -57,10 +80,11 @@ pub trait Store: Send + Sync {
     fn execute(self: Arc<Self>, batch: Batch) -> SendFuture<'static, Answers>;
 
     /// As [`execute`](Self::execute), but long values wait until `reservation` has the memory for them.
+    /// Once the values exceed a response's 3 MiB, the later ones are cut short.
     fn execute_with_reservation(
         self: Arc<Self>,
         batch: Batch,
-        reservation: Arc<SharedReservation>,
+        reservation: CallReservation,
     ) -> SendFuture<'static, Answers> {
         drop(reservation);
         self.execute(batch)
@@ -116,13 +140,14 @@ enum AnswerMemory<'a> {
     /// The batch stops at this limit, which then has the length of the withheld value.
     Fixed(&'a mut AnswerLimit),
     /// The batch waits until this reservation has enough.
-    Reservation(Arc<SharedReservation>),
+    Reservation(CallReservation),
 }
 
 /// Executes operations here, or has them executed by their leaders. All threads share it.
 pub struct Dispatcher<X: ?Sized> {
     executor: Arc<X>,
     partitioning: Partitioning,
+    pub(crate) budget: Arc<Budget>,
     /// `None` if this server has all records.
     forwarder: Option<Arc<Forwarder>>,
     census: Census,
@@ -131,23 +156,23 @@ pub struct Dispatcher<X: ?Sized> {
 }
 
 impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
-    /// This server accepts native clients at `address`, and its connections may take `buffer_bytes_max` together.
+    /// This server accepts native clients at `address`, and `budget` has the memory of its connections.
     /// A member forwards operations by tasks of the current runtime.
     pub fn new(
         executor: Arc<X>,
         partitioning: Partitioning,
         address: String,
         access: AccessControl,
-        buffer_bytes_max: u64,
+        budget: Arc<Budget>,
         count: impl Fn(Counters, u64) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let values = ValueBudget::new(partitioning, buffer_bytes_max);
         Arc::new(Self {
             forwarder: executor
                 .member()
-                .map(|member| Forwarder::start(address, access, values, member.interruptions())),
+                .map(|member| Forwarder::start(address, access, member.interruptions())),
             executor,
             partitioning,
+            budget,
             census: Census::default(),
             count: Box::new(count),
         })
@@ -173,7 +198,7 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
             && (0..batch.len()).all(|at| matches!(batch.operation(at), Operation::Delete { .. }))
         {
             // A flush needs no plan, and no copy of its keys and answers.
-            return forwarder.execute(0, batch).await;
+            return forwarder.execute(batch).await;
         }
         let mut pipeline = Pipeline::new(Arc::clone(&self));
         let answers = self.submit_all(&batch, &mut pipeline, memory).await;
@@ -198,53 +223,49 @@ impl<X: BatchExecutor + ?Sized> Dispatcher<X> {
         pipeline: &mut Pipeline<X>,
         mut memory: AnswerMemory<'_>,
     ) -> Answers {
-        let mut sink = BatchAnswers::new();
+        let mut sink = match memory {
+            AnswerMemory::Fixed(_) => BatchAnswers::new(usize::MAX),
+            AnswerMemory::Reservation(_) => BatchAnswers::new(RESPONSE_BYTES_MAX),
+        };
         let (mut chunk, mut next) = (Vec::new(), 0);
         while next < batch.len() || !pipeline.is_empty() {
             sink.limit = AnswerLimit::new(match &memory {
                 AnswerMemory::Fixed(limit) => limit.bytes_max,
                 AnswerMemory::Reservation(reservation) => {
-                    BufferReservation::answer_bytes_max(reservation.get().as_ref())
+                    reservation.lock().length_max(Purpose::Answer)
                 }
             });
-            pipeline.limit = sink.limit;
             let end = batch.len().min(next + CHUNK_OPERATIONS);
             if next < end {
                 chunk.clear();
                 chunk.extend((next..end).map(|at| self.place(batch, at)));
                 next += pipeline.submit(X::apply_for_batch, &chunk, &mut sink);
             }
+            // Values move from the pipeline to the sink, so both may use the whole limit.
+            pipeline.limit = AnswerLimit::new(sink.limit.bytes_max);
             if next < end || next == batch.len() {
                 while pipeline.drain(X::apply_for_batch, &mut sink) == Drained::Waiting {
                     pipeline.ready().await;
-                    // While memory is free, fetched values are kept without a reservation. Otherwise they would be fetched twice.
-                    if let AnswerMemory::Reservation(reservation) = &memory {
-                        pipeline.limit = AnswerLimit::new(reservation.answer_bytes_max());
-                    }
                 }
             }
             // The remaining values are probably as long as those so far.
-            let all_bytes = sink.limit.withheld_bytes * batch.len() / (sink.answers.len() + 1);
-            let wanted_bytes = all_bytes.max(pipeline.limit.withheld_bytes);
+            let withheld_bytes = sink.limit.withheld_bytes;
+            let all_bytes = withheld_bytes * batch.len() / (sink.answers.len() + 1);
+            let wanted_bytes = all_bytes
+                .min(RESPONSE_BYTES_MAX)
+                .max(withheld_bytes)
+                .max(pipeline.limit.withheld_bytes);
             match &mut memory {
                 _ if wanted_bytes == 0 => {}
                 AnswerMemory::Reservation(reservation) => {
-                    reservation
-                        .wait_for_answer(wanted_bytes.min(RESERVATION_BYTES_MAX))
-                        .await
+                    reservation.cover(Purpose::Answer, wanted_bytes).await
                 }
                 AnswerMemory::Fixed(limit) => {
-                    let next_bytes = sink
-                        .limit
-                        .withheld_bytes
-                        .saturating_sub(sink.answers.value_bytes());
+                    let next_bytes = withheld_bytes.saturating_sub(sink.answers.value_bytes());
                     limit.withheld_bytes = next_bytes.max(pipeline.limit.withheld_bytes);
                     break;
                 }
             }
-        }
-        if let AnswerMemory::Reservation(reservation) = memory {
-            reservation.cover(sink.answers.value_bytes());
         }
         sink.answers
     }
@@ -281,7 +302,7 @@ impl<X: BatchExecutor + ?Sized> Store for Dispatcher<X> {
     fn execute_with_reservation(
         self: Arc<Self>,
         batch: Batch,
-        reservation: Arc<SharedReservation>,
+        reservation: CallReservation,
     ) -> SendFuture<'static, Answers> {
         Box::pin(self.execute_batch(batch, AnswerMemory::Reservation(reservation)))
     }

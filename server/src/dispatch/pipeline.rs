@@ -1,18 +1,22 @@
 //! The operations of one connection, which are answered in their order.
+//!
+//! A leader refuses an operation whose value exceeds the connection's [allowance](super::value_allowance), and all later ones on its key.
+//! The pipeline resends these when their turn comes. The first one goes alone, to find out how long the values are.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Change, Update};
-use batchkv_protocol::{Answer, AnswerSink, Counters, Position};
+use batchkv_protocol::{Answer, AnswerSink, Counters, Refusal};
 use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation};
 use tokio::sync::Notify;
 
 use super::Dispatcher;
 use super::plan::{self, MissingAnswer, Source};
-use super::value_budget::AwaitedValues;
+use super::queue::Queue;
+use super::value_allowance::{LONGEST_BYTES, ValueAllowance};
 use crate::budget::answer_limit::AnswerLimit;
+use crate::budget::limits::SHORT_BYTES_MAX;
 use crate::dispatch::batch_executor::{BatchExecutor, UngroupedChunk};
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 
@@ -21,15 +25,8 @@ const BATCH_BYTES: usize = 1 << 20;
 /// A batch on its way to the leaders has this many copies. Only those of long ones count: short requests cannot wait for memory.
 const FORWARDED_COPIES: usize = 2;
 const LONG_BATCH_BYTES: usize = 64 << 10;
-/// The memory of a queued operation beside its key and value.
-const OPERATION_BYTES: usize = 48;
-/// Bytes of values that a forwarded batch should bring, judged by the one before. They stay in memory until the peer reads them.
-const FORWARDED_BYTES: usize = 1 << 20;
-/// The most bytes that a protocol adds to a value. The reservation of a fetched value must cover the whole reply.
+/// The most bytes that a protocol adds to a value. The reservation of a held value must cover the whole reply.
 const REPLY_OVERHEAD_BYTES_MAX: usize = 1 << 10;
-/// Operations that return values in a connection's first forwarded batch, and most in a later one.
-const FIRST_VALUES: usize = 64;
-const VALUES_MAX: usize = 512;
 
 /// Why [`Pipeline::drain`] has returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,31 +46,19 @@ pub(crate) struct Pipeline<X: ?Sized> {
     dispatcher: Arc<Dispatcher<X>>,
     counters: Counters,
     queue: Queue,
-    /// Most operations that return values in the next forwarded batch.
-    values_max: usize,
-    /// Bounds the values that forwarded writes are expected to return, and the values that fetched reads have brought.
+    awaited: Option<AwaitedResponse>,
+    allowance: ValueAllowance,
+    /// The caller's memory for the values that the pipeline awaits and holds.
     pub(crate) limit: AnswerLimit,
     inbox: Arc<Inbox>,
 }
 
-/// The batch of a member.
-#[derive(Default)]
-struct Queue {
-    batch: Batch,
-    /// The position and the partition of each operation.
-    places: Vec<(Position, u32)>,
-    /// One for each operation that was planned so far.
-    sources: Vec<Source>,
-    /// The first operation without an answer.
-    next: usize,
-    /// The planned writes, until the connection has the memory for the values that they return.
-    unsent: Option<ForwardedRequest>,
-    is_waiting: bool,
-    /// The memory of the copies that are on their way to the leaders, and of the values that they are expected to bring.
+/// The memory of a batch that is on its way to the leaders.
+#[derive(Clone, Copy)]
+struct AwaitedResponse {
     copied_bytes: usize,
-    replicas: ConfirmedReplicas,
-    forwarded: Answers,
-    fetched: Answers,
+    /// The most bytes of values that it may bring.
+    value_bytes: usize,
 }
 
 #[derive(Default)]
@@ -82,18 +67,9 @@ struct Inbox {
     notify: Notify,
 }
 
-struct ForwardedRequest {
-    values: AwaitedValues,
-    batch: Batch,
-    /// The partitions whose replicas are to be confirmed; `None` for fetched reads.
-    partitions: Option<Vec<u32>>,
-}
-
 struct Response {
     answers: Answers,
-    /// The number of them that could have values.
-    values: usize,
-    /// `None` for fetched reads.
+    /// `None` for operations that were fetched or resent.
     replicas: Option<ConfirmedReplicas>,
 }
 
@@ -105,10 +81,11 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
     #[must_use]
     pub(crate) fn new(dispatcher: Arc<Dispatcher<X>>) -> Self {
         Self {
+            allowance: ValueAllowance::new(&dispatcher.budget),
             dispatcher,
             counters: Counters::default(),
             queue: Queue::default(),
-            values_max: FIRST_VALUES,
+            awaited: None,
             limit: AnswerLimit::NONE,
             inbox: Arc::default(),
         }
@@ -152,56 +129,43 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
     /// Starts the submitted operations, and passes on the answers that have come.
     pub(crate) fn drain<A: AnswerSink>(&mut self, apply: Apply<X, A>, answers: &mut A) -> Drained {
         while !self.is_empty() {
-            if self.queue.unsent.is_some() && !self.send() {
-                return Drained::Full;
-            }
-            if self.queue.is_waiting && !self.receive() {
+            if self.awaited.is_some() && !self.receive() {
                 return Drained::Waiting;
-            }
-            if self.limit.withheld_bytes > 0 {
-                return Drained::Full;
             }
             let queue = &mut self.queue;
             let Some(&(position, _)) = queue.places.get(queue.next) else {
                 // A quiet connection holds no memory.
                 *queue = Queue::default();
+                self.allowance.shrink(0);
                 break;
             };
-            let operation = queue.batch.operation(queue.next);
-            let answer = match queue.sources.get(queue.next) {
-                None => {
-                    self.start();
-                    continue;
-                }
-                Some(Source::Replica) => match self.read(apply, answers) {
-                    true => continue,
-                    false => return Drained::Full,
-                },
-                Some(Source::Leader { index, .. }) => {
-                    plan::leaders_answer(&operation, &queue.forwarded, *index)
-                }
-                Some(Source::Fetched(index)) => {
-                    plan::leaders_answer(&operation, &queue.fetched, *index)
-                }
-                Some(Source::Earlier(at)) => {
-                    plan::answer_after(*at, &queue.batch, &queue.sources, &queue.forwarded)
+            if queue.next == queue.sources.len() {
+                self.start();
+                continue;
+            }
+            let goes_on = match queue.leaders_answer(queue.next) {
+                None => self.read(apply, answers),
+                Some(Ok(Answer::Refused(Refusal::TooMuchReturned))) => self.resend(),
+                Some(answer) => {
+                    let is_hit = matches!(answer, Ok(Answer::Value(_)));
+                    let fits = match answer {
+                        Ok(answer) => answers.answer(position, answer),
+                        Err(MissingAnswer {
+                            may_be_applied,
+                            cause,
+                        }) => answers.unanswered(position, may_be_applied, cause),
+                    };
+                    if fits && queue.is_next_derived() {
+                        self.counters.gets += 1;
+                        self.counters.hits += u64::from(is_hit);
+                    }
+                    queue.next += usize::from(fits);
+                    fits
                 }
             };
-            let fits = match answer {
-                Ok(answer) => answers.answer(position, answer),
-                Err(MissingAnswer {
-                    may_be_applied,
-                    cause,
-                }) => answers.unanswered(position, may_be_applied, cause),
-            };
-            if !fits {
+            if !goes_on {
                 return Drained::Full;
             }
-            if let Source::Earlier(_) = queue.sources[queue.next] {
-                self.counters.gets += 1;
-                self.counters.hits += u64::from(matches!(answer, Ok(Answer::Value(_))));
-            }
-            queue.next += 1;
         }
         Drained::All
     }
@@ -218,18 +182,41 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
         self.counters
     }
 
-    /// The memory of unanswered operations.
+    /// The memory of unanswered operations, as far as the pipeline has not charged it itself.
     #[must_use]
     pub(crate) fn held_bytes(&self) -> usize {
-        let queue = &self.queue;
-        let value_bytes = queue.forwarded.value_bytes() + queue.fetched.value_bytes();
-        queue.bytes() + queue.copied_bytes + value_bytes
+        let copied_bytes = self.awaited.map_or(0, |awaited| awaited.copied_bytes);
+        self.queue.bytes() + copied_bytes + self.uncharged_value_bytes()
+    }
+
+    /// The part of [`limit`](Self::limit) that the pipeline needs until it is drained.
+    #[must_use]
+    pub(crate) fn held_answer_bytes(&self) -> usize {
+        match self.uncharged_value_bytes() {
+            bytes @ ..=SHORT_BYTES_MAX => bytes,
+            bytes => bytes + REPLY_OVERHEAD_BYTES_MAX,
+        }
+    }
+
+    fn uncharged_value_bytes(&self) -> usize {
+        let awaited_bytes = self.awaited.map_or(0, |awaited| awaited.value_bytes);
+        (self.queue.value_bytes() + awaited_bytes).saturating_sub(self.allowance.charged_bytes())
+    }
+
+    fn free_bytes(&self) -> usize {
+        self.limit
+            .bytes_max
+            .saturating_sub(self.uncharged_value_bytes())
     }
 
     /// Plans the next operations, forwards their writes, and confirms the replicas for their reads.
     fn start(&mut self) {
+        self.queue.forget_answers();
+        self.allowance.shrink(0);
+        let values_max = self.allowance.values_max(self.free_bytes());
         let queue = &mut self.queue;
-        let (count, batch) = plan::plan(&queue.batch, &mut queue.sources, self.values_max);
+        let (values, batch) = plan::plan(&queue.batch, &mut queue.sources, values_max);
+        queue.has_one_value = values == 1;
         let mut are_read = vec![false; self.dispatcher.partitioning.partitions() as usize];
         for (source, (_, partition)) in queue.sources.iter().zip(&queue.places).skip(queue.next) {
             are_read[*partition as usize] |= *source == Source::Replica;
@@ -238,15 +225,7 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
             .zip(are_read)
             .filter_map(|(partition, is_read)| is_read.then_some(partition));
         self.report_uses();
-        let values = AwaitedValues {
-            count,
-            bytes_each: 0,
-        };
-        self.queue.unsent = Some(ForwardedRequest {
-            values,
-            batch,
-            partitions: Some(partitions.collect()),
-        });
+        self.send(batch, values, Some(partitions.collect()));
     }
 
     /// Leaders evict, so they must learn of the reads at this member's replicas. They get a read without a value for each key that
@@ -307,135 +286,87 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
 
     /// Asks the leaders for the next reads that no replica here can answer.
     fn fetch(&mut self) {
-        let budget = &self.dispatcher.forwarder().values;
-        // After a fault, all connections begin to fetch at once.
-        let bytes_each = if self.queue.replicas.has_unusable {
-            VALUE_BYTES_MAX
-        } else {
-            budget.value_estimate.bytes()
-        };
-        let values_max = budget.fetched_values_max(bytes_each).min(self.values_max);
-        let (queue, mut batch) = (&mut self.queue, Batch::new());
-        for (at, source) in queue.sources.iter_mut().enumerate().skip(queue.next) {
-            if matches!(source, Source::Replica | Source::Fetched(_))
-                && queue.replicas.slot(queue.places[at].1).is_none()
-            {
-                *source = match batch.len() < values_max {
-                    true => Source::Fetched(plan::forward(&mut batch, &queue.batch.operation(at))),
-                    false => Source::Replica,
-                };
-            }
-        }
-        let count = batch.len();
-        self.spawn(ForwardedRequest {
-            values: AwaitedValues { count, bytes_each },
-            batch,
-            partitions: None,
-        });
+        let values_max = self.allowance.values_max(self.free_bytes());
+        let (values, batch) = self
+            .queue
+            .take_later_round(values_max, Queue::lacks_replica);
+        self.send(batch, values, None);
     }
 
-    /// Sends the planned request. Returns `false` if the limit withholds it.
-    fn send(&mut self) -> bool {
-        let Some(request) = self.queue.unsent.take() else {
-            return true;
-        };
-        // A batch with writes cannot be repeated, so it needs the memory for the longest value in advance.
-        let expected_bytes = if request.values.count > 0 {
-            VALUE_BYTES_MAX
-        } else {
-            0
-        };
-        if !self.limit.allows(expected_bytes) {
-            self.queue.unsent = Some(request);
+    /// Resends the next refused operations. Returns `false` if the first one waits for the memory of a long value.
+    #[cold]
+    fn resend(&mut self) -> bool {
+        let is_long = self.queue.is_next_long();
+        if is_long
+            && !self
+                .limit
+                .allows(self.uncharged_value_bytes() + LONGEST_BYTES)
+        {
             return false;
         }
-        self.queue.copied_bytes = expected_bytes;
-        self.spawn(request);
+        let values_max = if self.queue.knows_lengths() && !is_long {
+            self.allowance.values_max(self.free_bytes())
+        } else {
+            1
+        };
+        let (values, batch) = self.queue.take_later_round(values_max, Queue::is_refused);
+        self.send(batch, values, None);
         true
     }
 
-    fn spawn(&mut self, request: ForwardedRequest) {
-        self.queue.is_waiting = true;
-        if request.batch.bytes() >= LONG_BATCH_BYTES {
-            self.queue.copied_bytes += FORWARDED_COPIES * request.batch.bytes();
-        }
-        let ForwardedRequest {
-            values,
-            batch,
-            partitions,
-        } = request;
+    /// Sends a batch in which `values` operations return values, and confirms the replicas of `partitions`.
+    fn send(&mut self, batch: Batch, values: usize, partitions: Option<Vec<u32>>) {
+        self.allowance.shrink(self.queue.value_bytes());
+        let limit = (values > 0).then(|| self.allowance.take(values, self.free_bytes()));
+        let is_long = batch.bytes() >= LONG_BATCH_BYTES;
+        self.awaited = Some(AwaitedResponse {
+            copied_bytes: usize::from(is_long) * FORWARDED_COPIES * batch.bytes(),
+            value_bytes: values * limit.unwrap_or(0),
+        });
         let dispatcher = Arc::clone(&self.dispatcher);
+        let limit = limit.filter(|_| dispatcher.member().is_some_and(|it| it.has_return_limits()));
         let inbox = Arc::downgrade(&self.inbox);
         // The forwarder sends the batch only while the inbox exists. A cancelled HTTP or gRPC call drops its inbox,
         // so clients that give up and retry cannot pile up forwarded batches.
-        let caller = dispatcher.forwarder().caller(&self.inbox);
+        let caller = dispatcher
+            .forwarder()
+            .caller(&self.inbox, limit.map(|bytes| bytes as u32));
         tokio::spawn(async move {
             // The connection may have been closed for the memory of this batch.
             if !caller.is_waiting() {
                 return;
             }
-            let forwarder = dispatcher.forwarder();
             let confirmed = async { Some(dispatcher.executor.confirm(partitions?).await) };
             let (answers, replicas) =
-                tokio::join!(biased; forwarder.execute_awaiting(values, batch, caller), confirmed);
+                tokio::join!(biased; dispatcher.forwarder().send(batch, caller), confirmed);
             let Some(inbox) = inbox.upgrade() else {
                 return;
             };
             *inbox
                 .response
                 .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Some(Response {
-                answers,
-                values: values.count,
-                replicas,
-            });
+                .unwrap_or_else(PoisonError::into_inner) = Some(Response { answers, replicas });
             inbox.notify.notify_one();
         });
     }
 
-    /// Takes the response, if it has come. Fetched values above the limit are dropped, because a read can be repeated.
+    /// Takes the response, if it has come.
     fn receive(&mut self) -> bool {
-        let Some(response) = self
+        let response = self
             .inbox
             .response
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .take()
-        else {
+            .take();
+        let Some(Response { answers, replicas }) = response else {
             return false;
         };
-        let value_bytes = response.answers.value_bytes();
-        if let Some(mean_bytes) = value_bytes.checked_div(response.values) {
-            let fitting = FORWARDED_BYTES * response.values / value_bytes.max(1);
-            self.values_max = fitting.clamp(1, VALUES_MAX);
-            let budget = &self.dispatcher.forwarder().values;
-            budget.value_estimate.observe(mean_bytes);
+        if answers.value_bytes() > 0 {
+            self.allowance.observe(&answers);
         }
-        let queue = &mut self.queue;
-        let reply_bytes = value_bytes.min(FORWARDED_BYTES) + REPLY_OVERHEAD_BYTES_MAX;
-        match response.replicas {
-            Some(replicas) => (queue.forwarded, queue.replicas) = (response.answers, replicas),
-            None if self.limit.allows(reply_bytes) => queue.fetched = response.answers,
-            None => queue.forget_fetch(),
-        }
-        queue.copied_bytes = 0;
-        queue.is_waiting = false;
+        self.queue.receive(answers, replicas);
+        self.awaited = None;
+        self.allowance.shrink(self.queue.value_bytes());
         true
-    }
-}
-
-impl Queue {
-    /// Marks the unanswered reads for another fetch.
-    fn forget_fetch(&mut self) {
-        self.fetched = Answers::default();
-        for source in &mut self.sources[self.next..] {
-            if matches!(source, Source::Fetched(_)) {
-                *source = Source::Replica;
-            }
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        self.batch.bytes() + self.places.len() * OPERATION_BYTES
     }
 }

@@ -24,15 +24,6 @@ pub(super) enum Source {
     },
     /// From this earlier get, put or delete of its key.
     Earlier(u32),
-    /// From the leader, because the replica could not answer, as this operation of a later batch.
-    Fetched(u32),
-}
-
-/// The number of operations whose answers can be as long as a value.
-pub(super) fn values(batch: &Batch) -> usize {
-    (0..batch.len())
-        .filter(|at| returns_value(&batch.operation(*at)))
-        .count()
 }
 
 /// Adds the sources of further operations, until `values_max` forwarded ones return values. Returns that number, and the batch to
@@ -132,7 +123,7 @@ pub(super) fn answer_after<'a>(
             (Operation::Put { value, .. }, Answer::Stored, _) => return Ok(Answer::Value(value)),
             (_, Answer::Deleted { .. }, _) => return Ok(Answer::Missing),
             (Operation::Get { .. }, ..)
-            | (_, Answer::Refused(Refusal::Unsettled), _)
+            | (_, Answer::Refused(Refusal::Unsettled | Refusal::TooMuchReturned), _)
             | (.., None) => return Ok(answer),
             (_, _, Some(before)) => at = before,
         }

@@ -5,7 +5,6 @@
 pub struct ConfirmedReplicas {
     /// Whether a replica here was asked for, and cannot be read.
     #[cfg_attr(not(feature = "dispatch"), expect(dead_code))]
-    pub(crate) has_unusable: bool,
     /// By partition: its slot in the engine, and its committed time.
     pub(crate) partitions: Vec<Option<(u32, u64)>>,
     /// Changes when a replica of this member ends or gets another slot.

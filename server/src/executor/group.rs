@@ -3,7 +3,7 @@
 use batchkv_protocol::group_options::{self, GroupOptions};
 use batchkv_protocol::record::Update;
 use batchkv_protocol::request::GroupHeader;
-use batchkv_protocol::{Answer, Operation, Ownership, Refusal, RequestCursor, RequestFrame};
+use batchkv_protocol::{Answer, Operation, Ownership, Refusal, RequestCursor};
 use batchkv_security::Rights;
 
 /// One group of a request: its header, and its operations in their wire format.
@@ -18,26 +18,6 @@ pub struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
-    /// The groups of a validated frame with this `body`, numbered from `first_number`.
-    pub(crate) fn all_of(
-        frame: &RequestFrame<'_>,
-        body: &'a [u8],
-        first_number: u32,
-    ) -> impl Iterator<Item = Self> + use<'a> {
-        let mut cursor = frame.cursor();
-        (first_number..).map_while(move |number| {
-            // Validated bytes cannot fail to parse.
-            let header = cursor.next_group(body).ok()??;
-            let bytes = cursor.group_body(body);
-            cursor.skip_group();
-            Some(Self {
-                header,
-                number,
-                bytes,
-            })
-        })
-    }
-
     /// The group's options.
     #[must_use]
     pub(crate) fn options(&self) -> GroupOptions {
@@ -138,9 +118,7 @@ pub(crate) fn owner_check(
 fn no_options(flags: u8) -> Refusal {
     if flags == group_options::SCANS {
         Refusal::NoScans
-    } else if group_options::are_known(flags) {
-        Refusal::NoCluster
     } else {
-        Refusal::UnknownFlag
+        Refusal::NoCluster
     }
 }

@@ -48,6 +48,9 @@ pub trait MemberApi: Send + Sync {
     /// Such a sentence for each member that lacks the memory or the disk space for a snapshot.
     fn waiting_snapshots(&self) -> Vec<String>;
 
+    /// Whether all members know the option that [limits](batchkv_protocol::GroupOptions::value_bytes_max) returned values.
+    fn has_return_limits(&self) -> bool;
+
     /// Asks the other members that this one reaches. Returns the first answer, or `None` if none has one in time.
     fn ask_members(&self, question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>>;
 

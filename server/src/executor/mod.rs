@@ -216,14 +216,11 @@ pub trait Executor: Send + Sync + 'static {
 
     // A server that defers groups.
 
-    /// The expected length of the values with which the deferred ones among a frame's groups will be [answered](PendingGroup::answer).
-    /// The connection reserves that memory before it submits them.
+    /// The expected length of the values with which a deferred group will be [answered](PendingGroup::answer).
+    /// The connection finds that memory before it submits the group.
     #[inline]
-    fn returned_bytes<'a>(&self, groups: impl Iterator<Item = Group<'a>>) -> usize
-    where
-        Self: Sized,
-    {
-        drop(groups);
+    fn returned_bytes(&self, group: &Group<'_>) -> usize {
+        let _ = group;
         0
     }
 

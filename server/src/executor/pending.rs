@@ -9,13 +9,17 @@
 //!
 //! A pending group owns its bytes; it holds no lock and no part of the receive buffer. Its bytes and those of its
 //! answers count until the last of them is freed. There is a bound per connection, and one for all connections.
+//! A connection without pending groups may always add one, so it never waits for the groups of others.
+//!
+//! The answers to writes cannot be withheld and produced again. So a group's expected values count from the start. If they are
+//! long and exceed the bounds, the connection's reservation must cover them.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use batchkv_protocol::limits::PARKED_BYTES_MAX;
+use batchkv_protocol::limits::{FRAME_BYTES_MAX, PARKED_BYTES_MAX};
 use batchkv_protocol::request::GroupHeader;
 use batchkv_protocol::{
     Answer, AnswerBuffer, AnswerSink as _, Control, Counters, Freshness, Position,
@@ -23,6 +27,8 @@ use batchkv_protocol::{
 use tokio::sync::Notify;
 
 use crate::budget::Budget;
+use crate::budget::answer_limit::AnswerLimit;
+use crate::budget::limits::SHORT_BYTES_MAX;
 use crate::executor::Group;
 
 /// A group that an executor deferred. The executor completes it once, with [`answer`](Self::answer) or
@@ -59,6 +65,17 @@ impl<R> PendingGroupData<R> {
     }
 }
 
+/// The memory for the values that a pending group returns.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum AnswerMemory {
+    /// This many bytes count as pending.
+    Pending(usize),
+    /// The connection has reserved this many bytes.
+    Reserved(usize),
+    /// The member that has forwarded the group has the memory, and has limited each value.
+    Forwarded,
+}
+
 /// The outcome of a pending group, or the answer to an admin request.
 #[derive(Debug)]
 pub(crate) enum Completion<R> {
@@ -89,6 +106,18 @@ impl<R> PendingGroup<R> {
     #[must_use]
     pub fn client(&self) -> [u8; 16] {
         self.client
+    }
+
+    /// The bound on the values of the group's answers together. It allows one longest value more than was expected, so the first
+    /// value always fits, and so do values that grow a little before the group is applied.
+    #[must_use]
+    pub fn returned_bytes_max(&self) -> Option<usize> {
+        match self.taken.charge.answer_memory {
+            AnswerMemory::Pending(bytes) | AnswerMemory::Reserved(bytes) => {
+                Some(bytes + FRAME_BYTES_MAX)
+            }
+            AnswerMemory::Forwarded => None,
+        }
     }
 
     /// Identifies the group's connection among those that have pending groups.
@@ -125,13 +154,24 @@ impl<R> PendingGroup<R> {
     pub(crate) fn detached(&self) -> Self {
         let budget = self.reply.mailbox.budget.clone();
         let mut pending_groups = PendingGroups::new(budget);
-        pending_groups.add_pending(&self.group(), self.taken.request, self.client, None)
+        pending_groups.add_pending(
+            &self.group(),
+            AnswerMemory::Forwarded,
+            self.taken.request,
+            self.client,
+            None,
+        )
     }
 
     /// Completes the group with an answer for each of its operations, in their order, and with their counters. Does
     /// nothing if the connection is closed.
     pub fn answer(mut self, answers: AnswerBuffer, counters: Counters) {
-        self.taken.charge.grow(answers.bytes() as u64);
+        let charge = &mut self.taken.charge;
+        let counted_bytes = match charge.answer_memory {
+            AnswerMemory::Pending(bytes) | AnswerMemory::Reserved(bytes) => bytes,
+            AnswerMemory::Forwarded => 0,
+        };
+        charge.grow(answers.bytes().saturating_sub(counted_bytes) as u64);
         let completion = Completion::Answered(self.taken, answers, counters);
         self.reply.notify(completion);
     }
@@ -202,6 +242,8 @@ struct CompletionQueue<R> {
     arrived: Mutex<Option<VecDeque<Completion<R>>>>,
     notify: Notify,
     pending_bytes: AtomicU64,
+    /// The bytes of the one group that has [`AnswerMemory::Reserved`].
+    reserved_bytes: AtomicUsize,
     budget: Arc<Budget>,
 }
 
@@ -234,6 +276,7 @@ impl<R> CompletionQueue<R> {
 struct PendingCharge<R> {
     mailbox: Arc<CompletionQueue<R>>,
     bytes: u64,
+    answer_memory: AnswerMemory,
 }
 
 impl<R> PendingCharge<R> {
@@ -249,7 +292,14 @@ impl<R> PendingCharge<R> {
 
 impl<R> Drop for PendingCharge<R> {
     fn drop(&mut self) {
-        let Self { mailbox, bytes } = self;
+        let Self {
+            mailbox,
+            bytes,
+            answer_memory,
+        } = self;
+        if matches!(answer_memory, AnswerMemory::Reserved(_)) {
+            mailbox.reserved_bytes.store(0, Ordering::Relaxed);
+        }
         mailbox.pending_bytes.fetch_sub(*bytes, Ordering::Relaxed);
         mailbox.budget.remove_pending(*bytes);
     }
@@ -280,17 +330,42 @@ impl<R> PendingGroups<R> {
         mailbox.map_or(0, |mailbox| mailbox.pending_bytes.load(Ordering::Relaxed))
     }
 
-    /// Whether `group` fits into the bounds. A group always does if nothing else is pending.
-    pub(crate) fn can_take(&self, group: &Group<'_>) -> bool {
-        let bytes = (group.bytes.len() + GROUP_BYTES) as u64;
-        let mine = self.bytes();
-        (mine == 0 || mine + bytes <= PARKED_BYTES_MAX) && self.budget.may_add_pending(bytes)
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        let mailbox = self.mailbox.as_ref();
+        mailbox.map_or(0, |mailbox| mailbox.reserved_bytes.load(Ordering::Relaxed))
+    }
+
+    /// The memory for a group that is expected to return `expected_bytes`. `None` if the group must wait: for the connection's
+    /// earlier groups, or for the reservation that `limit` then asks for.
+    pub(crate) fn admit(
+        &self,
+        group: &Group<'_>,
+        expected_bytes: usize,
+        limit: &mut AnswerLimit,
+    ) -> Option<AnswerMemory> {
+        let bytes = (group.bytes.len() + GROUP_BYTES + expected_bytes) as u64;
+        let own_bytes = self.bytes();
+        let fits = own_bytes + bytes <= PARKED_BYTES_MAX && self.budget.may_add_pending(bytes);
+        if fits || own_bytes == 0 && expected_bytes <= SHORT_BYTES_MAX {
+            return Some(AnswerMemory::Pending(expected_bytes));
+        }
+        let reserved_bytes = expected_bytes.min(self.budget.answer_share_bytes());
+        (own_bytes == 0 && limit.allows(reserved_bytes))
+            .then_some(AnswerMemory::Reserved(reserved_bytes))
+    }
+
+    /// As [`admit`](Self::admit), for a member's connection. It carries the short commands of many clients, so only its own bound holds.
+    pub(crate) fn admit_forwarded(&self, group: &Group<'_>) -> Option<AnswerMemory> {
+        let own_bytes = self.bytes();
+        let fits = own_bytes + (group.bytes.len() + GROUP_BYTES) as u64 <= PARKED_BYTES_MAX;
+        (fits || own_bytes == 0).then_some(AnswerMemory::Forwarded)
     }
 
     /// A copy of `group` for the executor.
     pub(crate) fn add_pending(
         &mut self,
         group: &Group<'_>,
+        answer_memory: AnswerMemory,
         request: u64,
         client: [u8; 16],
         read_at: Option<Instant>,
@@ -299,8 +374,17 @@ impl<R> PendingGroups<R> {
         let mut charge = PendingCharge {
             mailbox: mailbox.clone(),
             bytes: 0,
+            answer_memory,
         };
-        charge.grow((group.bytes.len() + GROUP_BYTES) as u64);
+        let mut bytes = group.bytes.len() + GROUP_BYTES;
+        match answer_memory {
+            AnswerMemory::Pending(expected_bytes) => bytes += expected_bytes,
+            AnswerMemory::Reserved(reserved_bytes) => mailbox
+                .reserved_bytes
+                .store(reserved_bytes, Ordering::Relaxed),
+            AnswerMemory::Forwarded => {}
+        }
+        charge.grow(bytes as u64);
         PendingGroup {
             client,
             taken: PendingGroupData {
@@ -326,6 +410,7 @@ impl<R> PendingGroups<R> {
                 arrived: Mutex::new(Some(VecDeque::new())),
                 notify: Notify::new(),
                 pending_bytes: AtomicU64::new(0),
+                reserved_bytes: AtomicUsize::new(0),
                 budget: budget.clone(),
             })
         })

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_protocol::frame::Kind;
-use batchkv_protocol::limits::{REQUEST_FRAME_BYTES, VALUE_BYTES_MAX};
+use batchkv_protocol::limits::REQUEST_FRAME_BYTES;
 use batchkv_protocol::{
     AnswerBuffer, AnswerBufferCursor, Control, Counters, Hello, ReceiveBuffer, RequestFrame, Role,
     SendBuffer, ValueDedup, frame,
@@ -25,11 +25,11 @@ use batchkv_security::{PeerAccess, Rights};
 use crate::budget::Budget;
 use crate::budget::answer_limit::AnswerLimit;
 use crate::budget::connection_limit::{TooManyConnections, may_use_reserve};
+use crate::executor::Executor;
 use crate::executor::admin_api::is_admin_request;
 use crate::executor::pending::{Completion, PendingGroupData, PendingGroups};
 pub use crate::executor::request_reader::ChunkBuffer;
 use crate::executor::request_reader::ChunkCursor;
-use crate::executor::{Executor, Group};
 use crate::native::handshake::HandshakeResult;
 pub use crate::native::handshake::ServerIdentity;
 use crate::native::open_requests::{FinishedRequest, OpenRequests};
@@ -38,8 +38,6 @@ use crate::native::response_writer::{AdvanceContext, FrameHeader, ResponseWriter
 
 /// A peer that has sent more than this without a hello is disconnected.
 const FIRST_BYTES_MAX: usize = 3 * REQUEST_FRAME_BYTES;
-/// A frame expects at most this many returned bytes. Its reservation may exceed the budget, so a larger one could close other connections.
-const EXPECTED_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 /// Why [`Session::advance`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,8 +84,6 @@ pub struct Session<R = ()> {
     map_version: u64,
     /// For the next call of [`advance`](Self::advance).
     pub(crate) answer_limit: AnswerLimit,
-    /// A frame whose deferred groups return more than this waits until the connection has a larger reservation.
-    pub(crate) returned_bytes_max: usize,
 }
 
 /// The request frame at the front of the input that is being answered.
@@ -96,8 +92,6 @@ struct CurrentFrame {
     id: u64,
     last: bool,
     cursor: ChunkCursor,
-    /// See [`Executor::returned_bytes`].
-    returned_bytes: usize,
 }
 
 /// A pending group that is being answered.
@@ -111,7 +105,7 @@ enum CompletedGroup<R> {
 enum SessionStep {
     /// There may be more to do.
     Done,
-    /// There is no complete frame, or the frame lacks its reservation.
+    /// There is no complete frame.
     Starved,
     /// Pending groups must be completed first.
     Blocked,
@@ -145,7 +139,6 @@ impl<R: Send + 'static> Session<R> {
             asked: false,
             map_version: 0,
             answer_limit: AnswerLimit::NONE,
-            returned_bytes_max: usize::MAX,
         }
     }
 
@@ -228,9 +221,9 @@ impl<R: Send + 'static> Session<R> {
         self.current.is_some() || self.completed.is_some()
     }
 
-    /// The expected length of the values that the current frame's deferred groups return.
-    pub(crate) fn returned_bytes(&self) -> usize {
-        self.current.map_or(0, |current| current.returned_bytes)
+    /// The length of the values for which a pending group relies on the connection's reservation.
+    pub(crate) fn reserved_bytes(&self) -> usize {
+        self.pending_groups.reserved_bytes()
     }
 
     /// Whether groups are pending, or completed and not yet answered.
@@ -275,6 +268,7 @@ impl<R: Send + 'static> Session<R> {
             match self.step(context, input) {
                 Ok(SessionStep::Done) => {}
                 Ok(SessionStep::Starved) => return Progress::Idle,
+                Ok(SessionStep::Blocked) if context.limit.withheld_bytes > 0 => {}
                 Ok(SessionStep::Blocked) => return Progress::Waiting,
                 Err(fault) => {
                     self.failed = true;
@@ -384,12 +378,8 @@ impl<R: Send + 'static> Session<R> {
     ) -> Result<SessionStep, ProtocolError> {
         let mut current = match self.current.take() {
             Some(current) => current,
-            None => self.accept(context.executor, body, greeted)?,
+            None => self.accept(body, greeted)?,
         };
-        if current.returned_bytes > self.returned_bytes_max {
-            self.current = Some(current);
-            return Ok(SessionStep::Starved);
-        }
         let (id, last) = (current.id, current.last);
         let head = FrameHeader {
             id,
@@ -411,7 +401,7 @@ impl<R: Send + 'static> Session<R> {
                     self.current = Some(current);
                     return Ok(SessionStep::Done);
                 }
-                StopReason::Later if self.add_pending(context.executor, body, &mut current) => {}
+                StopReason::Later if self.add_pending(context, body, &mut current) => {}
                 StopReason::Later => {
                     self.current = Some(current);
                     return Ok(SessionStep::Blocked);
@@ -423,7 +413,6 @@ impl<R: Send + 'static> Session<R> {
     /// Validates a new request frame before any of its operations is applied.
     fn accept(
         &mut self,
-        executor: &impl Executor,
         body: &[u8],
         greeted: HandshakeResult,
     ) -> Result<CurrentFrame, ProtocolError> {
@@ -433,20 +422,18 @@ impl<R: Send + 'static> Session<R> {
         let frame = RequestFrame::parse(body)?;
         let content = frame.validate(self.identity.map.live().partitioning())?;
         let first_group = self.requests.accept(&frame, content)?;
-        let returned_bytes = executor.returned_bytes(Group::all_of(&frame, body, first_group));
         Ok(CurrentFrame {
             id: frame.id,
             last: frame.last,
             cursor: ChunkCursor::of_frame(&frame, first_group, self.peer.rights()),
-            returned_bytes: returned_bytes.min(EXPECTED_BYTES_MAX),
         })
     }
 
-    /// Defers the group at the cursor. Returns `false` if it would exceed the bounds.
+    /// Defers the group at the cursor. Returns `false` if it must wait for earlier groups, or for a reservation.
     #[cold]
     fn add_pending(
         &mut self,
-        executor: &impl Executor<Resumption = R>,
+        context: &mut AdvanceContext<'_, impl Executor<Resumption = R>>,
         body: &[u8],
         current: &mut CurrentFrame,
     ) -> bool {
@@ -454,14 +441,24 @@ impl<R: Send + 'static> Session<R> {
             return true;
         };
         let client = self.client().unwrap_or_default();
-        if !self.requests.may_add_pending(current.id) || !self.pending_groups.can_take(&group) {
+        if !self.requests.may_add_pending(current.id) {
             return false;
         }
+        let memory = if self.is_member_or_operator() {
+            self.pending_groups.admit_forwarded(&group)
+        } else {
+            let expected_bytes = context.executor.returned_bytes(&group);
+            self.pending_groups
+                .admit(&group, expected_bytes, &mut context.limit)
+        };
+        let Some(memory) = memory else {
+            return false;
+        };
         self.requests.add_pending(current.id, self.read_at);
-        let pending = self
-            .pending_groups
-            .add_pending(&group, current.id, client, self.read_at);
-        executor.submit(pending);
+        let pending =
+            self.pending_groups
+                .add_pending(&group, memory, current.id, client, self.read_at);
+        context.executor.submit(pending);
         current.cursor.taken_away();
         true
     }

@@ -10,21 +10,19 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use batchkv_protocol::SendBuffer;
 use batchkv_protocol::limits::{SOCKET_SEND_BYTES, SOCKET_UNSENT_BYTES};
 use batchkv_security::AccessControl;
 use nix::sys::resource::{Resource, getrlimit};
 use socket2::SockRef;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::budget::connection_limit::{ConnectionLimit, OpenConnection};
 use crate::budget::socket_buffer::{prepare_listener, prepare_unscaled_listener};
-use crate::native::protocol_error::write_error;
 use crate::net::admission::AcceptedConnection;
 use crate::net::keepalive::KEEPALIVE;
 use crate::net::listeners::ProtocolKind;
+use crate::net::refusal::refuse;
 use crate::net::threads::ConnectionThread;
 use crate::stats::{CloseReason, Stats};
 
@@ -140,33 +138,11 @@ impl<'a> Acceptor<'a> {
         self.reserve = reserve();
     }
 
-    /// Sends the error and waits for the peer to close: closing with unread input would destroy the error message.
     async fn reject(&self, stream: TcpStream) -> io::Result<()> {
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft);
         let text = format!(
             "the server has no file descriptor left for a connection: its limit of open files is {files} (ulimit -n)"
         );
-        let kind = self.protocol.listener_kind();
-        let (mut stream, _) = self.access.admit(stream, kind).await?;
-        let error = match self.protocol {
-            #[cfg(feature = "gateway")]
-            ProtocolKind::Http | ProtocolKind::Grpc { .. } => {
-                let protocol = crate::net::gateway::protocol(self.protocol);
-                batchkv_gateway::refuse(protocol, stream, text).await;
-                return Ok(());
-            }
-            ProtocolKind::Native => {
-                let mut out = SendBuffer::default();
-                write_error(&text, &mut out);
-                out.pending().to_vec()
-            }
-            #[cfg(feature = "resp")]
-            ProtocolKind::Resp | ProtocolKind::Sentinel => crate::resp::error_line(&text),
-        };
-        stream.write_all(&error).await?;
-        stream.shutdown().await?;
-        let mut discarded = [0; 1024];
-        while stream.read(&mut discarded).await? > 0 {}
-        Ok(())
+        refuse(stream, self.protocol, self.access, text).await
     }
 }

@@ -25,10 +25,14 @@ pub(crate) async fn admit<X: ?Sized>(
 ) -> Option<(SecureStream<TcpStream>, Admission)> {
     let stream = TcpStream::from_std(accepted.stream).ok()?;
     let handshake = async {
-        let _reservation = match context.access.handshake_bytes_max() {
-            0 => None,
-            bytes => Some(context.budget.reserve_connection(bytes).await),
-        };
+        let budget = &context.budget;
+        let bytes = context
+            .access
+            .handshake_bytes_max()
+            .min(budget.buffer_bytes_max() as usize / 2);
+        let _permits = budget.handshakes.acquire_many(bytes as u32).await;
+        let mut charge = budget.charge();
+        charge.set(bytes);
         let kind = accepted.protocol.listener_kind();
         context.access.admit(stream, kind).await
     };

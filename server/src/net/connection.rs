@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use batchkv_protocol::interruptions::{CallerState, Interruptions};
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_protocol::limits::FRAME_BYTES_MAX;
 use batchkv_protocol::{Counters, SendBuffer};
 use batchkv_security::{AccessControl, FAILED_LOGIN_TIME, PeerAccess, SecureStream};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -43,6 +43,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::budget::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::budget::connection_limit::{OpenConnection, TooManyConnections};
+use crate::budget::lanes::Purpose;
+use crate::budget::limits::SHORT_BYTES_MAX;
+use crate::budget::reservation::Reservation;
 use crate::budget::socket_buffer::SocketBuffer;
 use crate::budget::{ANSWER_BUFFER_BYTES_MAX, Budget, Charge};
 use crate::executor::commit_wait::{CommitWait, LogPosition};
@@ -52,14 +55,12 @@ use crate::net::dyn_executor::DynExecutor;
 use crate::stats::{ClientConnection, CloseReason, ConnectionDelta, Stats};
 use protocol::Protocol;
 use read_ahead::ReadAhead;
-use reservations::{ConnectionReservations, stall_limit};
+use reservations::stall_limit;
 use response_queue::DelayedResponses;
 use wakeups::Wakeups;
 
 /// After a pipeline's last write of at most this size, the connection saves the system calls of `flush`.
 const SHORT_WRITE_BYTES: usize = 4 << 10;
-/// A value may be longer than its reservation expected. So the holder of a reservation may exceed it, and the budget, by this much.
-const RESERVATION_EXCESS_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
 /// The state that the connections of one thread share.
 pub(crate) struct ThreadContext<X: ?Sized> {
@@ -107,7 +108,7 @@ enum ConnectionEnd {
     ClosedWithReason(CloseReason),
     /// The peer did not read its answers in time.
     WriteTimeout,
-    /// The peer did not read a long answer while others waited for its memory.
+    /// The peer did not read its answers while others needed its memory.
     Stalled,
     /// The peer's user has lost rights. It gets no reason, because an answer may be written only in part.
     Revoked,
@@ -142,7 +143,11 @@ struct Connection<'a, X: DynExecutor + ?Sized, P: Protocol<X>> {
     /// Answers after those of `output` that may not be sent yet.
     held: DelayedResponses<P::Output>,
     charge: Charge,
-    reservations: ConnectionReservations,
+    reservation: Reservation,
+    /// The session's frames when it last lacked input. Once it has more, the request that has the reservation is complete.
+    request_frames: u64,
+    /// The length of the last withheld answer, while the answers stay long. Reserving it in advance saves a second read of each value.
+    long_answer_bytes: usize,
     wakeups: Wakeups,
     reported: Counters,
     reported_frames: u64,
@@ -249,7 +254,9 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
             output: P::Output::default(),
             held: DelayedResponses::new(context.budget.clone()),
             charge: context.budget.charge(),
-            reservations: ConnectionReservations::default(),
+            reservation: Reservation::new(Arc::clone(&context.budget), None),
+            request_frames: 0,
+            long_answer_bytes: 0,
             wakeups: Wakeups::new(context.shutdown.clone()),
             reported: Counters::default(),
             reported_frames: 0,
@@ -283,14 +290,13 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         is_answered && is_read && self.output.is_empty() && self.held.is_empty()
     }
 
-    /// Returns `false` if the connection has grown beyond the budget, and no reservation excuses that.
+    /// Returns `false` if the connection has overfilled the buffers. Members and operators are few, and clients must not lock them out.
     #[inline]
     fn update_charge(&mut self) -> bool {
         let buffers = self.input.capacity() + self.output.capacity();
         let held = self.session.held_bytes() + self.stream.held_bytes();
-        let reserved = self.reservations.bytes();
-        let unreserved = (buffers + held).saturating_sub(reserved);
-        self.charge.set(unreserved) || reserved > 0 && unreserved <= RESERVATION_EXCESS_BYTES_MAX
+        let unreserved = (buffers + held).saturating_sub(self.reservation.bytes());
+        self.charge.set(unreserved) || self.session.is_member_or_operator()
     }
 
     fn refuse_for_memory(&mut self) -> ConnectionEnd {
@@ -323,7 +329,10 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
                 Progress::Failed => return ConnectionEnd::ClosedWithReason(CloseReason::Broken),
                 Progress::More => self.flush().await,
                 Progress::Waiting if P::IS_PIPELINED => self.await_session().await,
-                Progress::Waiting => self.await_completions().await,
+                Progress::Waiting => {
+                    self.session.completed().await;
+                    Ok(())
+                }
                 Progress::Idle => self.receive(std::future::pending()).await,
             };
             if let Err(end) = step {
@@ -340,14 +349,30 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         let buffers = P::buffers(self.context);
         let mut answers = buffers.answers.take();
         let mut scratch = self.context.scratch.take();
-        self.limit_session();
-        let mut progress = self.session.advance(
-            &*self.context.executor,
-            &mut scratch,
-            &mut self.input,
-            &mut answers,
-            self.context.budget.answer_bytes(),
-        );
+        self.reservation
+            .try_cover(Purpose::Answer, self.long_answer_bytes);
+        let mut progress = loop {
+            self.session
+                .limit_answers(self.reservation.length_max(Purpose::Answer));
+            let progress = self.session.advance(
+                &*self.context.executor,
+                &mut scratch,
+                &mut self.input,
+                &mut answers,
+                self.context.budget.answer_bytes(),
+            );
+            let withheld_bytes = self.session.withheld_bytes();
+            if withheld_bytes == 0 {
+                break progress;
+            }
+            self.long_answer_bytes = withheld_bytes.min(FRAME_BYTES_MAX);
+            if !self.reservation.try_cover(Purpose::Answer, withheld_bytes) {
+                break progress;
+            }
+        };
+        if (1..=SHORT_BYTES_MAX).contains(&answers.pending().len()) {
+            self.long_answer_bytes = 0;
+        }
         self.context.scratch.set(scratch);
         if !answers.is_empty() {
             if progress == Progress::Failed && self.session.is_denied() {
@@ -393,7 +418,7 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
 
     async fn write_rest(&mut self) -> Result<(), ConnectionEnd> {
         while !self.output.is_empty() {
-            let stalled = stall_limit(&self.context.budget, self.has_long_output());
+            let stalled = stall_limit(&self.context.budget, self.reservation.bytes() > 0);
             let write = timeout(
                 self.context.time_limit,
                 self.stream.write(self.output.pending()),
@@ -415,7 +440,9 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         }
         self.served();
         self.output.release();
-        self.end_answer_reservation();
+        self.reservation
+            .shrink(Purpose::Answer, self.session.held_answer_bytes());
+        self.update_charge();
         Ok(())
     }
 
@@ -439,28 +466,8 @@ impl<'a, X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'a, X, P> {
         tokio::select! {
             biased;
             writable = timeout(self.context.time_limit, writable) => Ok(writable.map_err(|_| ConnectionEnd::WriteTimeout)??),
-            () = stall_limit(&self.context.budget, self.reservations.bytes() > 0) => Err(ConnectionEnd::Stalled),
+            () = stall_limit(&self.context.budget, self.reservation.bytes() > 0) => Err(ConnectionEnd::Stalled),
         }
-    }
-
-    /// Waits, without reading, until a pending group is completed or other connections have freed pending bytes.
-    #[cold]
-    async fn await_completions(&mut self) -> Result<(), ConnectionEnd> {
-        // The future reports bytes that are freed from now on. The new attempt below uses those that were freed
-        // earlier.
-        let finished = self.context.budget.finished();
-        let completed = self.session.completed();
-        match self.answer() {
-            Progress::Waiting => {}
-            Progress::Failed => return Err(ConnectionEnd::ClosedWithReason(CloseReason::Broken)),
-            Progress::More => return self.flush().await,
-            Progress::Idle => return Ok(()),
-        }
-        tokio::select! {
-            () = completed => {}
-            () = finished => {}
-        }
-        Ok(())
     }
 
     /// Records the time from reading to writing, for the frames that are answered.

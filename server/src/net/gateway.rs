@@ -15,10 +15,11 @@ use batchkv_protocol::{Partitioning, Refusal};
 use tokio::net::TcpStream;
 
 use crate::budget::Budget;
-use crate::budget::reservations::SHORT_BYTES_MAX;
-use crate::budget::shared_reservation::{SharedReservation, WaitLocks};
+use crate::budget::lanes::Purpose;
+use crate::budget::limits::{SHARE_PART, SHORT_BYTES_MAX};
+use crate::budget::reservation::Reservation;
 use crate::budget::socket_buffer::SocketBuffer;
-use crate::dispatch::Store;
+use crate::dispatch::{CallReservation, RESPONSE_BYTES_MAX, Store};
 use crate::executor::SendFuture;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::connection::ThreadContext;
@@ -31,6 +32,7 @@ use crate::stats::CloseReason;
 const CONNECTION_BYTES: usize = 32 << 10;
 
 const _: () = assert!(batchkv_gateway::SHORT_BYTES_MAX == SHORT_BYTES_MAX);
+const _: () = assert!(batchkv_gateway::RESPONSE_BYTES_MAX == RESPONSE_BYTES_MAX);
 
 struct ThisServer(Arc<dyn Store>, Observer);
 
@@ -42,37 +44,43 @@ impl ThisServer {
 
 struct GatewayReservation {
     store: Arc<dyn Store>,
-    reservation: Arc<SharedReservation>,
+    reservation: CallReservation,
 }
 
 impl RequestReservation for GatewayReservation {
     fn wait_for_request(&self, bytes: usize) -> SendFuture<'static, ()> {
-        let reservation = Arc::clone(&self.reservation);
-        Box::pin(async move { reservation.wait_for_request(bytes).await })
+        let reservation = self.reservation.clone();
+        Box::pin(async move { reservation.cover(Purpose::Request, bytes).await })
     }
 
     fn execute(&self, batch: Batch) -> SendFuture<'static, Answers> {
-        Arc::clone(&self.store).execute_with_reservation(batch, Arc::clone(&self.reservation))
+        Arc::clone(&self.store).execute_with_reservation(batch, self.reservation.clone())
+    }
+
+    /// The length of the records is known only after the scan. So a scan without the memory for them is repeated.
+    fn scan<'a>(&'a self, start: &'a [u8], records_max: u32) -> SendFuture<'a, Answers> {
+        Box::pin(async move {
+            loop {
+                let answers = self.store.scan(start, records_max).await;
+                let bytes = answers.value_bytes();
+                if self.reservation.lock().try_cover(Purpose::Answer, bytes) {
+                    return answers;
+                }
+                drop(answers);
+                self.reservation.cover(Purpose::Answer, bytes).await;
+            }
+        })
     }
 
     fn cover_response(&self, bytes: usize) -> bool {
-        let mut reservation = self.reservation.get();
-        reservation
-            .as_mut()
-            .map(|reservation| reservation.resize(bytes))
-            .is_some()
+        let mut reservation = self.reservation.lock();
+        reservation.shrink(Purpose::Answer, bytes);
+        reservation.shrink(Purpose::Request, 0);
+        reservation.has(Purpose::Answer)
     }
 }
 
 impl Backend for ThisServer {
-    fn execute(&self, batch: Batch) -> SendFuture<'_, Answers> {
-        self.0.clone().execute(batch)
-    }
-
-    fn scan<'a>(&'a self, start: &'a [u8], records_max: u32) -> SendFuture<'a, Answers> {
-        self.0.scan(start, records_max)
-    }
-
     fn partitioning(&self) -> Partitioning {
         self.0.partitioning()
     }
@@ -81,25 +89,22 @@ impl Backend for ThisServer {
         self.1.is_ready()
     }
 
-    fn bounds_answers(&self) -> bool {
-        self.1.is_member()
-    }
-
-    fn reservation_factory(&self) -> Option<RequestReservationFactory> {
+    fn reservation_factory(&self) -> RequestReservationFactory {
         let store = Arc::clone(&self.0);
         let budget = Arc::clone(self.budget());
-        let locks = WaitLocks::default();
-        Some(Box::new(move || {
+        let share = budget.new_share();
+        Box::new(move || {
+            let reservation = Reservation::new(Arc::clone(&budget), Some(Arc::clone(&share)));
             Arc::new(GatewayReservation {
                 store: Arc::clone(&store),
-                reservation: Arc::new(SharedReservation::new(Arc::clone(&budget), locks.clone())),
+                reservation: CallReservation::new(reservation),
             })
-        }))
+        })
     }
 
     fn stall_limit(&self) -> SendFuture<'static, ()> {
         let budget = Arc::clone(self.budget());
-        Box::pin(async move { budget.stall_limit().await })
+        Box::pin(async move { budget.stall_limit(true).await })
     }
 
     fn count_stalled(&self) {
@@ -107,7 +112,7 @@ impl Backend for ThisServer {
     }
 
     fn buffer_bytes_max(&self) -> u64 {
-        self.budget().bytes_max()
+        self.budget().buffer_bytes_max()
     }
 
     fn shortage(&self, refusal: Refusal) -> Option<String> {
@@ -168,11 +173,12 @@ pub(crate) async fn serve<X: ?Sized>(accepted: AcceptedConnection, context: Rc<T
         let free_bytes = budget.gateway_connections.available_permits() as u64;
         return refuse(protocol, stream, budget.refusal(free_bytes, own_bytes)).await;
     };
+    let mut own_charge = budget.charge();
+    own_charge.set(own_bytes);
     let mut charge = budget.charge();
-    // The charge takes the memory over from the reservation.
-    drop(budget.reserve_connection(own_bytes).await);
-    charge.set(own_bytes);
-    let share = Box::new(move |bytes| charge.set_within_share(own_bytes + bytes));
+    let share_bytes = budget.buffer_bytes_max() as usize / SHARE_PART;
+    let share =
+        Box::new(move |bytes| charge.set(bytes) && bytes <= share_bytes.max(SHORT_BYTES_MAX));
     let mut buffer = SocketBuffer::new(Arc::clone(&context.budget.socket_buffers), stream.socket());
     let meter: ReadMeter = Box::new(move |socket, bytes| buffer.received(socket, bytes));
     let gateway = context.gateway.clone();

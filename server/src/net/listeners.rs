@@ -1,9 +1,11 @@
 //! The sockets on which a server accepts connections, one for each protocol that it speaks.
 
+use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
 use batchkv_security::{AccessControl, ListenerKind};
 
+use super::starting::StartingResponder;
 pub use crate::budget::connection_limit::RESERVED_CONNECTIONS;
 
 /// A protocol of a server's clients.
@@ -49,6 +51,7 @@ pub struct Listeners {
     /// The address that a member advertises, if it differs from the one on which it listens.
     #[cfg_attr(not(feature = "resp"), allow(dead_code))]
     pub(crate) member_address: Option<String>,
+    pub(crate) starting: Option<StartingResponder>,
 }
 
 impl From<TcpListener> for Listeners {
@@ -57,6 +60,7 @@ impl From<TcpListener> for Listeners {
             sockets: vec![(ProtocolKind::Native, native)],
             access: AccessControl::default(),
             member_address: None,
+            starting: None,
         }
     }
 }
@@ -79,6 +83,19 @@ impl Listeners {
     #[must_use]
     pub fn guarded_by(self, access: AccessControl) -> Self {
         Self { access, ..self }
+    }
+
+    /// Tells the clients of all protocols but the native one that the server is starting, until it serves them. Call it last.
+    ///
+    /// # Errors
+    /// When no thread or file descriptor is left.
+    pub fn answered_while_starting(mut self) -> io::Result<Self> {
+        if let [_native, others @ ..] = &self.sockets[..]
+            && !others.is_empty()
+        {
+            self.starting = Some(StartingResponder::start(others, &self.access)?);
+        }
+        Ok(self)
     }
 }
 

@@ -11,4 +11,6 @@ mod keepalive;
 pub mod listeners;
 #[cfg(feature = "resp")]
 pub(crate) mod redis;
+mod refusal;
+mod starting;
 pub(crate) mod threads;

@@ -117,6 +117,14 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X> {
         self.request_bytes(input)
     }
 
+    fn keeps_long_request(&self) -> bool {
+        self.keeps_long_request()
+    }
+
+    fn held_answer_bytes(&self) -> usize {
+        self.held_answer_bytes()
+    }
+
     fn limit_answers(&mut self, bytes_max: usize) {
         self.answer_limit = AnswerLimit::new(bytes_max);
     }

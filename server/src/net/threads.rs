@@ -2,7 +2,7 @@
 //!
 //! The threads share the engine, the partition map, the memory budget and the counters. Outside the engine they rarely write to these:
 //!
-//! - They write the budget when a socket is full, and the gateway's budget once per HTTP or gRPC request.
+//! - They write the budget when a socket is full or a value is long, and the gateway's budget once per HTTP or gRPC request.
 //! - Scripts and transactions share the lock of the key queues.
 //! - With `--data-dir` they also share the key locks and the log.
 

@@ -137,7 +137,9 @@ fn serve(mut settings: ServerSettings) -> anyhow::Result<()> {
             let _started_once = probed.observer.set(observer.clone());
             reporting = Some(report.start(observer.clone(), bound, others));
         };
-        let listeners = listeners.guarded_by(access.clone());
+        let listeners = listeners
+            .guarded_by(access.clone())
+            .answered_while_starting()?;
         let config = settings.config;
         let totals = match (membership, durability) {
             (Some(membership), _) => {

@@ -13,8 +13,8 @@ const BUFFERS_PART: u64 = 8;
 /// not count: only the cluster knows it.
 const LOGS_PART: u64 = 3;
 const LOGS_BYTES_MAX: u64 = 544 * MIB;
-/// Connections get this much more than their part, and never less.
-const BUFFERS_BYTES_MIN: u64 = 16 * MIB;
+/// Connections get this much of the program's memory in addition to their part.
+const BUFFERS_BYTES_MIN: u64 = 44 * MIB;
 /// Records get at least one part in this many.
 const RECORDS_PART: u64 = 4;
 
@@ -56,7 +56,8 @@ pub(crate) fn threads(limit_bytes: Option<u64>, cores: usize) -> usize {
 /// Upper bound on the buffers of all connections there. They also get the memory that a lower limit for records leaves.
 pub(crate) fn of_connections(limit_bytes: u64, is_member: bool, record_bytes: u64) -> u64 {
     let unused_bytes = of_records(limit_bytes, is_member).saturating_sub(record_bytes);
-    BUFFER_BYTES_MAX.min(BUFFERS_BYTES_MIN + limit_bytes / BUFFERS_PART + unused_bytes)
+    let program_part_bytes = BUFFERS_BYTES_MIN.min(limit_bytes / 4);
+    BUFFER_BYTES_MAX.min(program_part_bytes + limit_bytes / BUFFERS_PART + unused_bytes)
 }
 
 #[cfg(test)]
@@ -86,7 +87,7 @@ mod tests {
             (1024, 832),
             (8192, 7104),
         ];
-        assert_eq!(cases.map(mib), [48, 108, 48, 144, 1024]);
+        assert_eq!(cases.map(mib), [76, 136, 76, 172, 1024]);
     }
 
     #[test]

@@ -19,7 +19,7 @@ use super::operation_maker::Action;
 use super::replies::{Error, Replies};
 use super::reply_tag::Format;
 use super::strings::{self, Plan};
-use crate::budget::answer_limit::SHORT_BYTES_MAX;
+use crate::budget::limits::SHORT_BYTES_MAX;
 use crate::dispatch::Store;
 
 /// The store's clock for one key.

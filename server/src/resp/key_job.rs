@@ -1,7 +1,8 @@
 //! A job: the steps of one client that take effect together on one key.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use batchkv_security::Rights;
 use tokio::sync::oneshot;
@@ -12,11 +13,14 @@ use super::client_counters::{ClientCounters, Lookups};
 use super::commands::{Command, Job};
 use super::lua::{self, Invocation};
 use super::replies::{Error, Replies};
-use super::task::TimeSlice;
+use super::task::{TaskHandle, TimeSlice};
+use crate::budget::Budget;
 
-/// Most bytes of long replies to jobs that are submitted together.
+/// Most bytes of long replies to jobs that are submitted together, on a server with enough memory.
 const REPLY_BYTES_MAX: usize = 64 << 20;
 const SHORT_REPLY_BYTES: usize = 64;
+/// The copies of a value that a job keeps: one from the read, and one in the reply or in the write.
+const VALUE_COPIES: usize = 2;
 
 /// A part of a job, which has one reply.
 pub(super) enum Step {
@@ -54,21 +58,35 @@ pub(super) struct Caller {
     rights: Rights,
     is_resp3: bool,
     reply_bytes: AtomicUsize,
-    /// The bound on the values of one read, on the replies together, and on each written value.
+    /// Beyond this many bytes of replies, a long reply is replaced by an error.
+    reply_bytes_max: usize,
+    /// The bytes that the jobs of the present pass write.
+    written_bytes: AtomicUsize,
+    /// The bound on the values of one read, on the replies together, and on `written_bytes`.
     bytes_max: AtomicUsize,
-    /// Set once a job is postponed. The caller's remaining jobs follow it, to keep their order.
-    has_postponed_job: AtomicBool,
+    /// The most that `bytes_max` rises to because of an estimate alone.
+    estimate_bytes_max: usize,
+    /// The keys of postponed jobs. The caller's remaining jobs on these keys follow them, to keep their order.
+    postponed_keys: Mutex<BTreeSet<Vec<u8>>>,
     counters: Arc<ClientCounters>,
 }
 
 impl Caller {
-    pub(super) fn new(rights: Rights, is_resp3: bool, counters: &Arc<ClientCounters>) -> Arc<Self> {
+    pub(super) fn new(
+        rights: Rights,
+        is_resp3: bool,
+        budget: &Budget,
+        counters: &Arc<ClientCounters>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             rights,
             is_resp3,
             reply_bytes: AtomicUsize::new(0),
+            reply_bytes_max: REPLY_BYTES_MAX.min(budget.transaction_bytes_max()),
+            written_bytes: AtomicUsize::new(0),
             bytes_max: AtomicUsize::new(0),
-            has_postponed_job: AtomicBool::new(false),
+            estimate_bytes_max: budget.answer_share_bytes(),
+            postponed_keys: Mutex::default(),
             counters: Arc::clone(counters),
         })
     }
@@ -76,7 +94,25 @@ impl Caller {
     /// Call it before jobs are submitted, while none of this caller is queued.
     pub(super) fn allow_bytes(&self, bytes_max: usize) {
         self.bytes_max.store(bytes_max, Relaxed);
-        self.has_postponed_job.store(false, Relaxed);
+        self.written_bytes.store(0, Relaxed);
+        self.postponed_keys().clear();
+    }
+
+    fn postponed_keys(&self) -> MutexGuard<'_, BTreeSet<Vec<u8>>> {
+        self.postponed_keys
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until the connection has the memory for postponed jobs that need about `value_bytes`. The allowance at least doubles,
+    /// so the jobs need few passes.
+    pub(super) async fn allow_more(&self, value_bytes: usize, task: &TaskHandle) {
+        let estimate = (self.reply_bytes.load(Relaxed) + value_bytes).min(self.estimate_bytes_max);
+        let bytes_max = estimate
+            .max(2 * self.bytes_max.load(Relaxed))
+            .min(self.reply_bytes_max);
+        task.wait_for_memory(VALUE_COPIES * bytes_max).await;
+        self.allow_bytes(bytes_max);
     }
 }
 
@@ -89,6 +125,7 @@ pub(super) struct QueuedJob {
     /// The replies of the last attempt, and their share of the caller's bytes.
     replies: Option<Vec<Vec<u8>>>,
     reply_bytes: usize,
+    written_bytes: usize,
     /// Those of the last attempt.
     lookups: Lookups,
     end: oneshot::Sender<JobEnd>,
@@ -102,6 +139,7 @@ impl QueuedJob {
             runs_alone: false,
             replies: None,
             reply_bytes: 0,
+            written_bytes: 0,
             lookups: Lookups::default(),
             end,
         }
@@ -126,16 +164,29 @@ impl QueuedJob {
         let _stopped = self.end.send(JobEnd::Finished(outcome));
     }
 
-    /// See [`Caller::bytes_max`].
-    pub(super) fn bytes_max(&self) -> usize {
+    /// The sum of the [allowances](Caller::bytes_max) of the jobs' callers.
+    pub(super) fn bytes_max_of<'a>(jobs: impl Iterator<Item = &'a Self>) -> usize {
+        let mut callers = Vec::from_iter(jobs.map(|job| &job.caller));
+        callers.sort_unstable_by_key(|caller| Arc::as_ptr(caller));
+        callers.dedup_by_key(|caller| Arc::as_ptr(caller));
+        callers
+            .iter()
+            .map(|caller| caller.bytes_max.load(Relaxed))
+            .sum()
+    }
+
+    fn bytes_max(&self) -> usize {
         self.caller.bytes_max.load(Relaxed)
     }
 
     /// Gives the job back to its caller, with the expected length of a value. Each step may copy that value.
     pub(super) fn postpone(self, value_bytes: usize) {
-        let bytes = value_bytes * self.job.steps.len();
-        self.caller.has_postponed_job.store(true, Relaxed);
+        let bytes = (value_bytes + SHORT_REPLY_BYTES) * self.job.steps.len();
+        self.caller.postponed_keys().insert(self.job.key.clone());
         self.caller.reply_bytes.fetch_sub(self.reply_bytes, Relaxed);
+        self.caller
+            .written_bytes
+            .fetch_sub(self.written_bytes, Relaxed);
         let _stopped = self.end.send(JobEnd::Postponed {
             job: self.job,
             bytes,
@@ -153,8 +204,22 @@ impl QueuedJob {
             return None;
         }
         let before = record.clone();
+        self.caller
+            .written_bytes
+            .fetch_sub(std::mem::take(&mut self.written_bytes), Relaxed);
         if self.run(record, slice).await {
-            return Some(self);
+            // The jobs of a key share one write.
+            self.written_bytes = record
+                .written_bytes()
+                .saturating_sub(before.written_bytes());
+            let all_bytes = self
+                .caller
+                .written_bytes
+                .fetch_add(self.written_bytes, Relaxed)
+                + self.written_bytes;
+            if all_bytes <= self.bytes_max() {
+                return Some(self);
+            }
         }
         let bytes = self.reply_bytes.max(record.written_bytes());
         *record = before;
@@ -164,9 +229,13 @@ impl QueuedJob {
     }
 
     fn fits(&self, record: &BufferedRecord) -> bool {
-        let reply_bytes = self.caller.reply_bytes.load(Relaxed);
+        let reply_bytes = self
+            .caller
+            .reply_bytes
+            .load(Relaxed)
+            .min(self.caller.reply_bytes_max);
         let is_within_limit = reply_bytes.max(record.written_bytes()) <= self.bytes_max();
-        is_within_limit && !self.caller.has_postponed_job.load(Relaxed)
+        is_within_limit && !self.caller.postponed_keys().contains(&self.job.key)
     }
 
     /// Returns `false` if it has stopped at a step whose results do not fit.
@@ -175,6 +244,7 @@ impl QueuedJob {
             rights,
             is_resp3,
             reply_bytes,
+            reply_bytes_max,
             ..
         } = &*self.caller;
         self.lookups = Lookups::default();
@@ -197,8 +267,8 @@ impl QueuedJob {
             });
             if reply.len() > SHORT_REPLY_BYTES && reply[0] != b'-' {
                 self.reply_bytes += reply.len();
-                if reply_bytes.fetch_add(reply.len(), Relaxed) > REPLY_BYTES_MAX {
-                    reply = format!("-ERR executed, but the replies exceed {REPLY_BYTES_MAX} bytes: read less at once\r\n").into();
+                if reply_bytes.fetch_add(reply.len(), Relaxed) > *reply_bytes_max {
+                    reply = format!("-ERR executed, but the replies exceed {reply_bytes_max} bytes: read less at once\r\n").into();
                 }
             }
             self.replies.get_or_insert_default().push(reply);

@@ -17,7 +17,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use batchkv_protocol::record::{Update, UpdateStatus};
 use batchkv_protocol::{Answer, Refusal};
 #[cfg(feature = "simulation")]
@@ -34,10 +33,6 @@ use crate::dispatch::Store;
 
 /// Keys that share a read and a write. Each may have a value of the greatest length.
 pub(super) const ROUND_KEYS: usize = 64;
-/// The copies of a value that a job keeps: one from the read, and one in the reply or in the write.
-const VALUE_COPIES: usize = 2;
-/// The most values of maximum length for which postponed jobs reserve memory. The least is one, because a value may grow meanwhile.
-const RESERVED_VALUES_MAX: usize = 8;
 /// How long jobs are repeated while other writers come first.
 const CONFLICT_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -73,7 +68,7 @@ impl KeyQueues {
     ) -> Vec<Outcome> {
         let mut outcomes = vec![Ok(None); jobs.len()];
         let mut open: Vec<(usize, KeyJob)> = jobs.into_iter().enumerate().collect();
-        // The second pass has no limit, so it is the last.
+        // The largest allowance suffices for any single job, so the passes end.
         loop {
             let (indexes, jobs): (Vec<_>, Vec<_>) = open.drain(..).unzip();
             let ends = self.run_once(&store, jobs, &caller).await;
@@ -90,9 +85,7 @@ impl KeyQueues {
             if open.is_empty() {
                 return outcomes;
             }
-            let bytes = value_bytes.clamp(VALUE_BYTES_MAX, RESERVED_VALUES_MAX * VALUE_BYTES_MAX);
-            task.wait_for_memory(VALUE_COPIES * bytes).await;
-            caller.allow_bytes(usize::MAX);
+            caller.allow_more(value_bytes, &task).await;
         }
     }
 
@@ -167,7 +160,7 @@ impl KeyQueues {
     fn fail(
         &self,
         key: &[u8],
-        jobs: Jobs,
+        mut jobs: Jobs,
         failure: Failure,
         puts_in_batch: usize,
         store: &dyn Store,
@@ -179,8 +172,6 @@ impl KeyQueues {
             | Failure::Refused(
                 Refusal::KeyTooLong | Refusal::NoUpdates | Refusal::InvalidTime { .. },
             ) => jobs.len() > 1,
-            // Other keys came first in the group.
-            Failure::Refused(Refusal::TooMuchReturned) => true,
             _ => false,
         };
         #[cfg(feature = "simulation")]
@@ -192,12 +183,15 @@ impl KeyQueues {
                 .into_iter()
                 .for_each(|job| job.finish(Err(failure.clone())));
         }
+        jobs.iter_mut().for_each(|job| job.runs_alone = true);
+        self.put_back(key, jobs);
+    }
+
+    /// Queues jobs again before all later ones of their key.
+    fn put_back(&self, key: &[u8], jobs: Jobs) {
         let mut queues = self.lock();
         let queue = queues.get_mut(key).expect("an owned key has a queue");
-        for mut job in jobs.into_iter().rev() {
-            job.runs_alone = true;
-            queue.push_front(job);
-        }
+        jobs.into_iter().rev().for_each(|job| queue.push_front(job));
     }
 }
 
@@ -325,7 +319,8 @@ impl Runner {
         }
     }
 
-    /// Takes the next jobs of the first `count` keys, and reads their records. It postpones those whose values need more memory.
+    /// Takes the next jobs of the first `count` keys, and reads their records. The jobs of the first key are postponed
+    /// if its value needs more memory. Later keys whose values do not fit stay for the next round.
     async fn read(&self, count: usize) -> (Vec<OpenKey>, Answers) {
         let mut batch = Batch::new();
         let mut open = Vec::with_capacity(count);
@@ -343,12 +338,17 @@ impl Runner {
                 is_write: false,
             });
         }
-        let all_jobs = open.iter().flat_map(|key| &key.jobs);
-        let bytes_max = all_jobs.map(QueuedJob::bytes_max).max().unwrap_or(0);
+        let bytes_max = QueuedJob::bytes_max_of(open.iter().flat_map(|key| &key.jobs));
         let (answers, withheld_bytes) = Arc::clone(&self.store).read_within(batch, bytes_max).await;
-        // The later values are probably as long as the withheld one.
-        for job in open.drain(answers.len()..).flat_map(|key| key.jobs) {
-            job.postpone(withheld_bytes);
+        for key in open.drain(answers.len()..) {
+            if key.index == 0 {
+                key.jobs
+                    .into_iter()
+                    .for_each(|job| job.postpone(withheld_bytes));
+            } else {
+                // Its value may be short, so it must not wait for the memory of another key's value.
+                self.queues.put_back(&self.keys[key.index], key.jobs);
+            }
         }
         (open, answers)
     }
@@ -428,6 +428,7 @@ mod tests {
     use batchkv_security::Rights;
 
     use super::*;
+    use crate::budget::Budget;
     use crate::executor::SendFuture;
     use crate::resp::key_job::Step;
 
@@ -457,7 +458,7 @@ mod tests {
     async fn aborting_one_connection_does_not_fail_the_jobs_of_another() {
         let queues = Arc::new(KeyQueues::default());
         let store: Arc<dyn Store> = Arc::new(SilentStore);
-        let caller = Caller::new(Rights::ALL, false, &Arc::default());
+        let caller = Caller::new(Rights::ALL, false, &Budget::new(1 << 30), &Arc::default());
         let jobs = || {
             let job = |key: u8| KeyJob {
                 key: vec![key],

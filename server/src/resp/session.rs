@@ -36,8 +36,9 @@ use super::replies::{Replies, ValueHeader};
 use super::sentinel::{Discovery, Sentinel};
 use super::server_state::ServerState;
 use super::task::Task;
-use super::transaction::{Transaction, Watch};
-use crate::budget::answer_limit::{AnswerLimit, SHORT_BYTES_MAX};
+use super::transaction::{QUEUED_BYTES_MAX, Transaction, Watch};
+use crate::budget::answer_limit::AnswerLimit;
+use crate::budget::limits::SHORT_BYTES_MAX;
 use crate::dispatch::{Dispatcher, Drained};
 use crate::native::session::{ChunkBuffer, Progress};
 use crate::resp::redis_executor::RedisExecutor;
@@ -213,16 +214,29 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         self.operations.held_bytes() + self.queued_bytes + self.job_bytes
     }
 
+    pub(crate) fn held_answer_bytes(&self) -> usize {
+        self.operations.pipeline.held_answer_bytes() + self.job_bytes
+    }
+
+    pub(crate) fn keeps_long_request(&self) -> bool {
+        self.queued_bytes > SHORT_BYTES_MAX
+    }
+
     /// The length that the incomplete command in `input` has announced so far, together with the queued arguments and commands.
-    /// It is at most a frame, and 0 before the client has logged in.
+    /// It is 0 before the client has logged in.
     pub(crate) fn request_bytes(&self, input: &Bytes) -> usize {
         if self.is_stranger() {
             return 0;
         }
         if input.held().is_empty() {
-            return self.queued_bytes.min(FRAME_BYTES_MAX);
+            return self.queued_bytes;
         }
-        (self.queued_bytes + parse::announced_bytes(input.held())).min(FRAME_BYTES_MAX)
+        self.queued_bytes + parse::announced_bytes(input.held()).min(FRAME_BYTES_MAX)
+    }
+
+    /// The most memory of a transaction, or of the arguments of a script.
+    fn queued_bytes_max(&self) -> usize {
+        QUEUED_BYTES_MAX.min(self.dispatcher.budget.transaction_bytes_max())
     }
 
     /// Ready when a session that has returned [`Progress::Waiting`] can go on, or the cluster has changed.
@@ -405,13 +419,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
                 if !context.replies.limit.allows(bytes) {
                     return Drained::Full;
                 }
-                // The reservation of a long command cannot grow, and a mere estimate must not close the connection.
-                let has_long_command = self.queued_bytes > SHORT_BYTES_MAX;
-                self.job_bytes = if has_long_command {
-                    bytes.min(FRAME_BYTES_MAX)
-                } else {
-                    bytes
-                };
+                self.job_bytes = bytes;
                 task.grant_memory();
             }
             let Some(replies) = task.replies.get() else {

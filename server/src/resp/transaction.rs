@@ -7,14 +7,14 @@ use super::commands::{Command, printed};
 use super::key_job::{KeyJob, Outcome, Step};
 use super::replies::{Error, Replies};
 
-/// Most memory of a transaction, or of the arguments of a script.
+/// Most memory of a transaction, or of the arguments of a script, on a server with enough memory.
 pub(super) const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// The memory of a queued word beside its bytes.
 pub(super) const WORD_BYTES: usize = 64;
 
-/// The error for a transaction or a call above [`QUEUED_BYTES_MAX`].
-pub(super) fn too_long() -> Error {
-    format!("ERR a transaction or a script's call may have {QUEUED_BYTES_MAX} bytes, counting {WORD_BYTES} more per word: split it").into()
+/// The error for a transaction or a call above `bytes_max`.
+pub(super) fn too_long(bytes_max: usize) -> Error {
+    format!("ERR a transaction or a script's call may have {bytes_max} bytes, counting {WORD_BYTES} more per word: split it").into()
 }
 
 /// A command that owns its arguments.

@@ -140,10 +140,20 @@ pub async fn serve_with<X: Executor>(
     #[cfg(feature = "resp")]
     let redis_state = crate::net::redis::server_state(&config, &listeners, executor.member())?;
     let Listeners {
-        sockets, access, ..
+        sockets,
+        access,
+        starting,
+        ..
     } = listeners;
+    drop(starting);
     #[cfg(feature = "dispatch")]
-    let dispatcher = dispatcher(&config, &executor, (&sockets[0].1, &access), &stats)?;
+    let dispatcher = dispatcher(
+        &config,
+        &executor,
+        (&sockets[0].1, &access),
+        &stats,
+        &budget,
+    )?;
     let (stop, stopped) = watch::channel(false);
     #[cfg(feature = "gateway")]
     let (gateway, shutdown) = crate::net::gateway::start(
@@ -203,6 +213,7 @@ fn dispatcher<X: DynExecutor + ?Sized>(
     executor: &Arc<X>,
     (native, access): (&std::net::TcpListener, &batchkv_security::AccessControl),
     stats: &Arc<Stats>,
+    budget: &Arc<Budget>,
 ) -> io::Result<Arc<crate::dispatch::Dispatcher<X>>> {
     let (address, stats) = (
         crate::net::listeners::local_address(native.local_addr()?),
@@ -220,7 +231,7 @@ fn dispatcher<X: DynExecutor + ?Sized>(
         config.map.partitioning(),
         address.to_string(),
         access.clone(),
-        config.buffer_bytes_max,
+        Arc::clone(budget),
         count,
     ))
 }

@@ -154,7 +154,7 @@ pub(crate) struct ConnectionDelta {
 pub struct Snapshot {
     /// Operations by kind and outcome.
     pub counters: Counters,
-    /// Refused operations that did not reach the engine. Their group had an unknown flag, its partition had no leader,
+    /// Refused operations that did not reach the engine. Their group had an unsupported flag, its partition had no leader,
     /// or its outcome was not settled. The other refused operations are puts for which the engine had no memory.
     pub ruled_out: u64,
     /// Records that this server has chosen for eviction.

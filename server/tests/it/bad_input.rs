@@ -177,11 +177,11 @@ fn a_key_in_the_wrong_group_spoils_its_whole_frame() {
 fn a_flag_refuses_its_group_only() {
     beside_a_good_client(&[], |server| {
         let mut peer = Peer::greeted(server.address);
-        for (flag, reason) in [(128, Refusal::UnknownFlag), (4, Refusal::NoCluster)] {
+        for flag in [4, 8] {
             let mut body = one_get();
             body[7] = flag;
             peer.send(&framed(&body));
-            let refused = Answered::Other(Answer::Refused(reason));
+            let refused = Answered::Other(Answer::Refused(Refusal::NoCluster));
             assert_eq!(peer.answers(1), [refused]);
         }
         assert_eq!(peer.get(b"k"), MISSING);

@@ -292,8 +292,8 @@ fn a_peer_that_stalls_in_a_long_frame_is_closed_when_another_one_needs_its_memor
 
 #[test]
 fn a_quiet_connection_gives_its_part_of_the_budget_back() {
-    // Enough for the read buffer of one connection, too little for those of two.
-    const BUDGET_BYTES: u64 = 6 << 10;
+    // The buffers get 6 KiB of it. That is enough for the read buffer of one connection, and too little for those of two.
+    const BUDGET_BYTES: u64 = 14 << 10;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     with_server(listener, BUDGET_BYTES, |address| {
         let mut quiet = Peer::greeted(address);

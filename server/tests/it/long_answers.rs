@@ -1,7 +1,7 @@
-//! A real member whose clients each get one long value back from an update, and stay idle afterwards.
+//! A real member whose clients get long values back from their updates.
 
-use batchkv_client::Update;
 use batchkv_client::protocol::record::Returns;
+use batchkv_client::{Batch, Outcome, Update};
 use batchkv_protocol::limits::VALUE_BYTES_MAX;
 
 use crate::common::Server;
@@ -35,5 +35,31 @@ fn a_member_does_not_keep_the_long_answers_of_idle_clients() {
         }
         let grown_mib = member.status_kb("VmRSS").saturating_sub(before_kb) >> 10;
         assert!(grown_mib < u64::from(CLIENTS / 2), "{grown_mib} MiB");
+    });
+}
+
+#[test]
+#[ignore = "full tier"]
+fn a_batch_whose_writes_return_more_than_the_memory_of_a_group_is_answered_in_its_order() {
+    const UPDATES: usize = 250;
+    let member = Server::start(&["--cluster", "--bootstrap", "--replicas=1", "--partitions=1"]);
+    until(member.address, "a whole cluster", is_whole);
+    runtime().block_on(async {
+        let first_bytes = VALUE_BYTES_MAX - UPDATES;
+        let client = patient(member.address).await;
+        update_when_upgraded(&client, b"long", Update::put(&vec![7; first_bytes])).await;
+        let mut batch = Batch::new();
+        for _ in 0..UPDATES {
+            batch
+                .update(b"long", Update::append(b"x").returns(Returns::Old))
+                .unwrap();
+        }
+        batch.put(b"long", b"short").unwrap().get(b"long").unwrap();
+        let answers = client.execute(batch).await;
+        for at in 0..UPDATES {
+            let old = answers.update(at).and_then(|answer| answer.value);
+            assert_eq!(old.map(<[u8]>::len), Some(first_bytes + at));
+        }
+        assert_eq!(answers.get(UPDATES + 1), Some(Outcome::Value(b"short")));
     });
 }

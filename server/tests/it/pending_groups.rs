@@ -59,8 +59,8 @@ impl Executor for Later {
         self.store.apply(chunk, answers, counters)
     }
 
-    fn returned_bytes<'a>(&self, groups: impl Iterator<Item = Group<'a>>) -> usize {
-        let operations = groups.flat_map(|group| group.operations());
+    fn returned_bytes(&self, group: &Group<'_>) -> usize {
+        let operations = group.operations();
         let returning = operations.filter(|it| it.key().bytes() == RETURNING_KEY);
         returning.count() * VALUE_BYTES_MAX
     }
@@ -323,14 +323,14 @@ fn pending_groups_are_bounded_and_resume_reading() {
 }
 
 #[test]
-fn a_connection_waits_for_the_groups_of_others_when_all_together_are_too_many() {
-    const BOUND: u64 = 1 << 20;
+fn a_connection_without_pending_groups_does_not_wait_for_those_of_others() {
+    const BOUND: u64 = 7 << 17;
     const VALUE_BYTES: usize = 10_000;
     const REQUESTS: usize = 150;
     // Answers that were not sent yet count, even beyond the bound.
     const ANSWERS_BYTES: u64 = 32 * REQUESTS as u64;
     let small = Config {
-        buffer_bytes_max: 4 * BOUND,
+        buffer_bytes_max: 6 << 20,
         ..config()
     };
     let (server, store, groups) = start_with(small, false);
@@ -344,20 +344,25 @@ fn a_connection_waits_for_the_groups_of_others_when_all_together_are_too_many() 
     wait_until("too little is parked", || {
         snapshot().pending_bytes + VALUE_BYTES as u64 > BOUND
     });
-    // A connection without pending groups is woken only when groups of others are completed.
-    let bytes = puts(&mut second, 1, &[2; 2 * VALUE_BYTES]);
-    let received = snapshot().bytes_received + bytes.len() as u64;
+    let bytes = puts(&mut second, 1, &[2; VALUE_BYTES]);
     second.send(&bytes);
-    wait_until("the second is not read", || {
-        snapshot().bytes_received >= received
-    });
-    for _ in 0..=REQUESTS {
-        let group = groups.recv_timeout(TIMEOUT).unwrap();
-        assert!(snapshot().pending_bytes <= BOUND + ANSWERS_BYTES);
+    let is_second = |group: &Parked| group.group().bytes.ends_with(&[2; 100]);
+    let mut unanswered = Vec::new();
+    let second_group = loop {
+        match groups.recv_timeout(TIMEOUT).unwrap() {
+            group if is_second(&group) => break group,
+            group => unanswered.push(group),
+        }
+    };
+    let answer = |group: Parked| {
+        assert!(snapshot().pending_bytes <= BOUND + 2 * VALUE_BYTES as u64 + ANSWERS_BYTES);
         let (kept, counters) = execute(&store, &group);
         group.answer(kept, counters);
-    }
+    };
+    answer(second_group);
     assert_eq!(second.answers(1), [Answered::Other(Answer::Stored)]);
+    let later = (unanswered.len()..REQUESTS).map(|_| groups.recv_timeout(TIMEOUT).unwrap());
+    unanswered.into_iter().chain(later).for_each(answer);
     for _ in 0..REQUESTS {
         assert_eq!(first.answers(1), [Answered::Other(Answer::Stored)]);
     }
@@ -392,7 +397,7 @@ fn a_get_that_waits_for_its_reservation_does_not_block_the_put_that_has_it() {
     let frames = reader.request(1, |_, place| place.get(b"long"));
     reader.send(&frames);
     let get = groups.recv_timeout(TIMEOUT).unwrap();
-    // The put takes the only reservation, and then waits: together with the get it would exceed the bound on pending groups.
+    // The put takes the exclusive lane, and the get needs it, too.
     let received = || server.handle.observer().snapshot().bytes_received;
     let all_bytes = received() + send_put();
     wait_until("the put is not read", || received() >= all_bytes);
@@ -403,11 +408,12 @@ fn a_get_that_waits_for_its_reservation_does_not_block_the_put_that_has_it() {
 
 #[test]
 fn a_write_that_returns_a_long_value_waits_for_its_reservation_and_a_short_one_passes_it() {
-    let one_reservation = Config {
-        buffer_bytes_max: 8 * VALUE_BYTES_MAX as u64,
+    // The pending groups get under 1 MiB. A share is 192 KiB: the lane of long answers has four, and the medium one has one.
+    let five_reservations = Config {
+        buffer_bytes_max: 6 << 20,
         ..config()
     };
-    let (server, store, groups) = start_with(one_reservation, false);
+    let (server, store, groups) = start_with(five_reservations, false);
     let received = || server.handle.observer().snapshot().bytes_received;
     let send_delete = |peer: &mut Peer, key: &[u8]| {
         let frames = peer.request(1, |_, place| place.delete(key));
@@ -415,19 +421,20 @@ fn a_write_that_returns_a_long_value_waits_for_its_reservation_and_a_short_one_p
         peer.send(&frames);
         wait_until("the delete is not read", || received() >= all_bytes);
     };
-    let mut peers = [(); 3].map(|()| Peer::greeted(server.address));
+    let mut peers = [(); 7].map(|()| Peer::greeted(server.address));
     wait_until("a hello is not counted", || {
-        server.handle.observer().snapshot().frames == 3
+        server.handle.observer().snapshot().frames == 7
     });
-    send_delete(&mut peers[0], RETURNING_KEY);
-    send_delete(&mut peers[1], RETURNING_KEY);
-    send_delete(&mut peers[2], b"short");
+    for peer in &mut peers[..6] {
+        send_delete(peer, RETURNING_KEY);
+    }
+    send_delete(&mut peers[6], b"short");
     let next_group = || groups.recv_timeout(TIMEOUT).unwrap();
     let answer = |group: Parked| {
         let (kept, counters) = execute(&store, &group);
         group.answer(kept, counters);
     };
-    let first_groups = [next_group(), next_group()];
+    let first_groups = [(); 6].map(|()| next_group());
     let is_short = |group: &Parked| {
         group
             .group()

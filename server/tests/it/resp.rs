@@ -36,7 +36,7 @@ impl Bench {
                     map.partitioning(),
                     String::new(),
                     Default::default(),
-                    batchkv_protocol::limits::BUFFER_BYTES_MAX,
+                    Arc::new(batchkv_server::budget::Budget::new(u64::MAX)),
                     |_, _| (),
                 ),
                 Arc::new(Stats::new(1)),

@@ -166,7 +166,7 @@ fn a_leader_expects_the_true_length_of_the_values_that_a_write_returns() {
                 number: 0,
                 bytes: operations.as_bytes(),
             };
-            leader.executor().returned_bytes([group].into_iter())
+            leader.executor().returned_bytes(&group)
         };
         let (long, missing) = (0, 1);
         let take = Update::delete().returns(Returns::Old);
@@ -176,7 +176,7 @@ fn a_leader_expects_the_true_length_of_the_values_that_a_write_returns() {
         assert_eq!(expected_bytes(&[(long, Update::get())]), 0);
         let mut many = vec![(missing, take); 10];
         many.push((long, take));
-        assert_eq!(expected_bytes(&many), FIRST_BYTES);
+        assert_eq!(expected_bytes(&many), expected_bytes(&[(long, take)]));
         Ok(())
     });
     assert_eq!(run.outcome, Ok(()));

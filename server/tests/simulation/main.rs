@@ -59,6 +59,7 @@ mod processes;
 mod record_model;
 mod redis;
 mod redis_port;
+mod return_limits;
 mod round_costs;
 mod server;
 mod sim_cluster;

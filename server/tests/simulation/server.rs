@@ -142,12 +142,13 @@ impl Server {
         let executor =
             ReplicatedExecutor::new(&member, map.clone(), server_index, read_by, evictor);
         let executor = Arc::new(executor);
+        let budget = Arc::new(Budget::new(BUFFER_BYTES_MAX));
         let dispatcher = Dispatcher::new(
             Arc::clone(&executor),
             partitioning,
             reached.at.to_string(),
             AccessControl::default(),
-            BUFFER_BYTES_MAX,
+            Arc::clone(&budget),
             |_, _| {},
         );
         let redis = RedisPort::new(Arc::clone(&executor), Arc::clone(&dispatcher));
@@ -163,7 +164,7 @@ impl Server {
                 details: None,
                 clock: Instant::now,
             }),
-            budget: Arc::new(Budget::new(BUFFER_BYTES_MAX)),
+            budget,
         });
         let mut tasks = JoinSet::new();
         let address = reached.at;

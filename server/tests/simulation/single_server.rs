@@ -92,7 +92,7 @@ fn port<X: Executor>(config: &Config, executor: Arc<X>) -> RedisPort<X> {
         partitioning,
         String::new(),
         AccessControl::default(),
-        BUFFER_BYTES_MAX,
+        Arc::new(batchkv_server::budget::Budget::new(BUFFER_BYTES_MAX)),
         |_, _| {},
     );
     RedisPort::new(executor, dispatcher)

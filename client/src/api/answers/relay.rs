@@ -31,24 +31,6 @@ impl Answers {
         answers
     }
 
-    /// The outcomes of a batch that was executed in parts. Each part names the indexes that its operations have in the batch.
-    ///
-    /// # Panics
-    /// When the parts together do not name each operation once.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn joined(parts: Vec<(Vec<usize>, Self)>) -> Self {
-        let mut whole = Self::with_operations(parts.iter().map(|(_, part)| part.len()).sum());
-        for (indexes, part) in parts {
-            for (index, mut slot) in indexes.into_iter().zip(part.slots) {
-                slot.reply += whole.replies.len() as u32;
-                whole.slots[index] = slot;
-            }
-            whole.replies.extend(part.replies);
-        }
-        whole
-    }
-
     /// Why operation `index` is [unknown](Outcome::Unknown) or [was not sent](Outcome::NotSent); `None` for other outcomes.
     #[must_use]
     pub fn unanswered_because(&self, index: usize) -> Option<&Arc<ConnectionError>> {

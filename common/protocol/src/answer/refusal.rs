@@ -1,7 +1,7 @@
 //! The reasons why servers refuse operations.
 
 use crate::frame::Malformed;
-use crate::limits::{DEADLINE_MILLIS_MAX, RETURNED_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::limits::{DEADLINE_MILLIS_MAX, VALUE_BYTES_MAX};
 use crate::wire::Reader;
 
 /// Why the server refused an operation. The operation was certainly not applied this time, except for
@@ -119,9 +119,10 @@ pub enum Refusal {
     /// The cursor of a listing is damaged, or belongs to another store or prefix.
     #[error("this store has not returned the cursor for this prefix: list again without a cursor")]
     InvalidCursor,
-    /// Earlier updates of the group have used up the memory for returned values.
+    /// The value does not fit into the memory for the group's answers, or an earlier operation on the key was refused for that.
+    /// The library resends such operations.
     #[error(
-        "the batch's updates return more than {RETURNED_BYTES_MAX} bytes from one partition: send smaller batches"
+        "the batch returns more values from one partition than the server has memory for: send smaller batches"
     )]
     TooMuchReturned,
 }

@@ -64,7 +64,7 @@ impl<'a> RequestFrame<'a> {
     }
 
     /// Checks the whole frame before any of its operations is applied: the structure, the limits, and that every key belongs to
-    /// the partition of its group. For groups with unknown flags it checks only the length.
+    /// the partition of its group.
     ///
     /// # Errors
     /// The first error found.
@@ -127,8 +127,7 @@ fn check_partition(actual: u32, claimed: u32) -> Result<(), Malformed> {
 /// Checks the single value of an oversize frame. Only a group with versions may have a version after its value.
 #[cold]
 fn check_long_value(mut cursor: RequestCursor, body: &[u8]) -> Result<(), Malformed> {
-    let group = cursor.next_group(body)?;
-    let Some(group) = group.filter(|group| group_options::are_known(group.flags)) else {
+    let Some(group) = cursor.next_group(body)? else {
         return Ok(());
     };
     let is_plain = group.flags == 0 || {
@@ -151,9 +150,6 @@ fn enter_flagged(
     group: &GroupHeader,
     body: &[u8],
 ) -> Result<bool, Malformed> {
-    if !group_options::are_known(group.flags) {
-        return Ok(false);
-    }
     let options = cursor.read_options(group.flags, body)?;
     if options.opens {
         group_options::check_opening(group.operations, cursor.group_body(body))?;

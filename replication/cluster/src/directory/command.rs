@@ -110,6 +110,11 @@ pub enum Command {
         /// The version of the directory whose servers were checked.
         version: u64,
     },
+    /// Lets leaders propose updates and [limits](crate::ReturnLimits), for good. The proposer has checked that all servers know both.
+    EnableReturnLimits {
+        /// The version of the directory whose servers were checked.
+        version: u64,
+    },
 }
 
 /// Result of a command.

@@ -25,10 +25,23 @@ use crate::limits::{PARTITIONS_MAX, REPLICAS_MAX, SERVERS_MAX};
 use crate::placement::{self, ServerState};
 use wincode::{SchemaRead, SchemaWrite};
 
-/// Without updates, and with them.
-const FORMATS: [u8; 2] = [2, 3];
+/// The format of each level, in their order. All have the same layout, and an older server refuses a later number.
+const FORMATS: [(u8, FeatureLevel); 3] = [
+    (2, FeatureLevel::Plain),
+    (3, FeatureLevel::Updates),
+    (4, FeatureLevel::ReturnLimits),
+];
 /// Ids that are skipped when the directory is recreated: the lost directory may have assigned them to other servers.
 const IDS_APART: u64 = 1000;
+
+/// The kinds of proposals that leaders may make, because all servers can apply them. Each level includes the earlier ones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum FeatureLevel {
+    #[default]
+    Plain,
+    Updates,
+    ReturnLimits,
+}
 
 /// A server of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, SchemaRead, SchemaWrite)]
@@ -79,7 +92,7 @@ struct ClusterRecord {
     servers: Vec<ServerRecord>,
     partitions: Vec<PartitionTarget>,
     #[wincode(skip)]
-    has_updates: bool,
+    feature_level: FeatureLevel,
 }
 
 impl Directory {
@@ -119,10 +132,12 @@ impl Directory {
         self.cluster.as_ref().map_or(0, |cluster| cluster.replicas)
     }
 
-    /// Whether leaders may propose updates. All servers can then apply them.
+    /// The kinds of proposals that leaders may make.
     #[must_use]
-    pub(crate) fn has_updates(&self) -> bool {
-        self.cluster.as_ref().is_some_and(|it| it.has_updates)
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        self.cluster
+            .as_ref()
+            .map_or(FeatureLevel::Plain, |it| it.feature_level)
     }
 
     /// Whether partition moves are paused.
@@ -202,7 +217,7 @@ impl Directory {
     /// Encodes the state.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(FORMATS[usize::from(self.has_updates())], &self.cluster)
+        codec::encode(FORMATS[self.feature_level() as usize].0, &self.cluster)
     }
 
     /// Decodes an [encoded](Self::encode) state.
@@ -211,9 +226,15 @@ impl Directory {
     /// When the bytes have another format, are truncated, corrupt or followed by others, or describe an impossible
     /// directory.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (cluster, has_updates) =
-            codec::decode_either::<Option<ClusterRecord>>("directory", FORMATS, bytes)?;
-        let cluster = cluster.map(|it| ClusterRecord { has_updates, ..it });
+        let known = FORMATS
+            .into_iter()
+            .find(|(format, _)| bytes.first() == Some(format));
+        let (format, feature_level) = known.unwrap_or(FORMATS[FORMATS.len() - 1]);
+        let cluster: Option<ClusterRecord> = codec::decode("directory", format, bytes)?;
+        let cluster = cluster.map(|it| ClusterRecord {
+            feature_level,
+            ..it
+        });
         if cluster.as_ref().is_some_and(|cluster| !cluster.is_sound()) {
             return Err(Malformed::Content {
                 what: "directory",
@@ -247,7 +268,7 @@ impl Directory {
             version: 1,
             replicas,
             are_moves_paused: false,
-            has_updates: false,
+            feature_level: FeatureLevel::Plain,
             next_server: 1,
             servers: Vec::new(),
             partitions: vec![PartitionTarget::default(); partitions as usize],
@@ -294,13 +315,9 @@ impl ClusterRecord {
                 let before = std::mem::replace(&mut self.are_moves_paused, are_paused);
                 Ok(done_if(before != are_paused))
             }
-            Command::EnableUpdates { .. } if self.has_updates => Ok(CommandResult::Unchanged),
-            Command::EnableUpdates { version } if version != self.version => {
-                Err(CommandRefusal::Changed)
-            }
-            Command::EnableUpdates { .. } => {
-                self.has_updates = true;
-                Ok(CommandResult::Done)
+            Command::EnableUpdates { version } => self.enable(FeatureLevel::Updates, version),
+            Command::EnableReturnLimits { version } => {
+                self.enable(FeatureLevel::ReturnLimits, version)
             }
             Command::Drop { server } => self.drop_gone(server),
             Command::SetAddresses {
@@ -496,6 +513,21 @@ impl ClusterRecord {
     fn wanted(&mut self, number: u32) -> Result<&mut PartitionTarget, CommandRefusal> {
         let unknown = CommandRefusal::UnknownPartition { partition: number };
         self.partitions.get_mut(number as usize).ok_or(unknown)
+    }
+
+    fn enable(
+        &mut self,
+        level: FeatureLevel,
+        version: u64,
+    ) -> Result<CommandResult, CommandRefusal> {
+        if self.feature_level >= level {
+            return Ok(CommandResult::Unchanged);
+        }
+        if version != self.version {
+            return Err(CommandRefusal::Changed);
+        }
+        self.feature_level = level;
+        Ok(CommandResult::Done)
     }
 
     fn drop_gone(&mut self, id: u64) -> Result<CommandResult, CommandRefusal> {

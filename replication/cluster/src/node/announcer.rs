@@ -11,7 +11,7 @@ use super::member_clocks::MemberClocks;
 use super::shared::NodeShared;
 use super::update_gate::{GateStep, UpdateGate};
 use crate::announcement::{Announcement, FEATURES, HAS_DUPLICATES};
-use crate::directory::{Command, Directory};
+use crate::directory::{Command, Directory, FeatureLevel};
 use crate::gossip::LocalReplica;
 use crate::state_machines::ProposalContext;
 
@@ -78,11 +78,13 @@ impl<E: Exportable, P: ProposalContext> Announcer<E, P> {
         }
     }
 
-    /// Follows the directory in whether the cluster has updates. Returns the command that the directory's leader must propose
-    /// to enable them, if it is due.
+    /// Follows the directory's feature level. Returns the command that the directory's leader must propose to raise it, if that is due.
     pub(super) fn enable_updates(&mut self, directory: &Directory) -> Option<Command> {
         let shared = &self.shared;
-        if directory.has_updates() && shared.clock.enable_updates() {
+        let level = directory.feature_level();
+        let had_updates = shared.clock.has(FeatureLevel::Updates);
+        shared.clock.enable(level);
+        if level >= FeatureLevel::Updates && !had_updates {
             let message =
                 "all members have expiry times, counters and conditions: the cluster accepts them";
             notice!(INFO, shared.notice, "{message}");

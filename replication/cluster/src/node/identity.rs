@@ -59,8 +59,12 @@ impl Identity {
     /// # Errors
     /// When the bytes are not an identity.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let formats = [FORMAT_WITHOUT_UPDATES, FORMAT];
-        let (identity, _) = codec::decode_either("a server's identity", formats, bytes)?;
-        Ok(identity)
+        let is_old = bytes.first() == Some(&FORMAT_WITHOUT_UPDATES);
+        let format = if is_old {
+            FORMAT_WITHOUT_UPDATES
+        } else {
+            FORMAT
+        };
+        codec::decode("a server's identity", format, bytes)
     }
 }

@@ -60,7 +60,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
     let partitions = joiner.wait_for_directory(&mut directory).await?;
     let empty_store = || RestoredStore::new(&restored.new_engine, partitions as u32);
     let mut store = restored.store.unwrap_or_else(empty_store);
-    let has_updates = directory.borrow().has_updates();
+    let feature_level = directory.borrow().feature_level();
     if identity.partitions == 0 {
         identity.partitions = partitions as u32;
         consensus.save_metadata(identity.encode().into()).await?;
@@ -88,7 +88,7 @@ pub(super) async fn start<E: Exportable, P: ProposalContext>(
         )),
         member_memory,
         service: Arc::default(),
-        clock: Arc::new(ClusterClock::new(has_updates)),
+        clock: Arc::new(ClusterClock::new(feature_level)),
         wall_clock: system::WallClock::of(settings.machine),
         engine: store.engine,
         slots: store.slots,

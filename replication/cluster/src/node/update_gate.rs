@@ -1,32 +1,32 @@
-//! Decides when a cluster whose directory has no updates enables them. This module has no I/O.
+//! Decides when a cluster raises its [feature level](FeatureLevel). This module has no I/O.
 //!
 //! The directories of f114f96 and b2cc451 have no updates, and neither has one whose founder died right after the bootstrap.
-//! A server of b2cc451 can still connect, but cannot apply updates. So the directory's leader waits until every member has
-//! announced them. Gone servers count until they are dropped, because they may return.
+//! Those of 0.1.3 have no limits on returned values. An older server can still connect, but cannot apply the new proposals.
+//! So the directory's leader waits until every member has announced them. Gone servers count until they are dropped, because they may return.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::announcement::FEATURE_UPDATES;
-use crate::directory::{Command, Directory};
+use crate::announcement::{FEATURE_RETURN_LIMITS, FEATURE_UPDATES};
+use crate::directory::{Command, Directory, FeatureLevel};
 
 /// How long the same servers must be missing before the operator is told.
 const REPORT_TIME: Duration = Duration::from_secs(2);
 
-/// The next step towards updates.
+/// The next step towards a higher level.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum GateStep {
-    /// Tell the operator which servers the cluster waits for, each with its id and address.
+    /// Tell the operator for which servers updates wait, each with its id and address.
     Report(Vec<(u64, String)>),
     /// Propose this, if this member leads the directory. The command fails if a server has joined meanwhile.
     Propose(Command),
 }
 
-/// One member's knowledge of the others' support for updates.
+/// One member's knowledge of the others' features.
 #[derive(Debug, Default)]
 pub(super) struct UpdateGate {
-    /// The members that have announced updates.
-    announced: BTreeSet<u64>,
+    /// The features that each member has announced last.
+    announced: BTreeMap<u64, u64>,
     missing: Vec<(u64, String)>,
     report_at: Option<Duration>,
 }
@@ -34,9 +34,7 @@ pub(super) struct UpdateGate {
 impl UpdateGate {
     /// Takes the features of an announcement.
     pub(super) fn receive(&mut self, from: u64, features: u64) {
-        if features & FEATURE_UPDATES != 0 {
-            self.announced.insert(from);
-        }
+        self.announced.insert(from, features);
     }
 
     /// The next step of the member `me`, at its monotonic time `now`.
@@ -46,18 +44,25 @@ impl UpdateGate {
         directory: &Directory,
         now: Duration,
     ) -> Option<GateStep> {
-        if directory.has_updates() {
+        if directory.feature_level() == FeatureLevel::ReturnLimits {
             self.announced.clear();
             return None;
         }
-        let missing: Vec<_> = directory
-            .servers()
-            .iter()
-            .filter(|server| server.id != me && !self.announced.contains(&server.id))
-            .map(|server| (server.id, server.arrival.address.clone()))
-            .collect();
+        let lacking = |feature: u64| {
+            let has_feature = |id| self.announced.get(&id).is_some_and(|it| it & feature != 0);
+            let servers = directory.servers().iter();
+            let servers = servers.filter(|server| server.id != me && !has_feature(server.id));
+            Vec::from_iter(servers.map(|server| (server.id, server.arrival.address.clone())))
+        };
+        let version = directory.version();
+        if lacking(FEATURE_RETURN_LIMITS).is_empty() {
+            return Some(GateStep::Propose(Command::EnableReturnLimits { version }));
+        }
+        if directory.feature_level() == FeatureLevel::Updates {
+            return None;
+        }
+        let missing = lacking(FEATURE_UPDATES);
         if missing.is_empty() {
-            let version = directory.version();
             return Some(GateStep::Propose(Command::EnableUpdates { version }));
         }
         if missing != self.missing {
@@ -72,6 +77,7 @@ impl UpdateGate {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::announcement::FEATURES;
     use crate::directory::{CommandRefusal, ServerDescription};
 
     fn add_server(directory: &mut Directory) {
@@ -111,7 +117,7 @@ mod tests {
         (0..3).for_each(|_| add_server(&mut directory));
         let mut gate = UpdateGate::default();
         gate.receive(2, FEATURE_UPDATES);
-        gate.receive(3, !FEATURE_UPDATES);
+        gate.receive(3, 1);
         let steps = [0, 1, 2].map(|periods| gate.step(1, &directory, periods * REPORT_TIME));
         let report = GateStep::Report(vec![(3, "kv3:1".to_owned())]);
         assert_eq!(steps, [None, Some(report), None]);
@@ -134,6 +140,24 @@ mod tests {
         assert_eq!(gate.step(1, &directory, Duration::ZERO), None);
         assert_eq!(directory.encode()[0], 3);
         let recovered = Directory::decode(&directory.reincarnated().encode());
-        assert!(recovered.is_ok_and(|it| it.has_updates()));
+        assert!(recovered.is_ok_and(|it| it.feature_level() == FeatureLevel::Updates));
+    }
+
+    #[test]
+    fn return_limits_wait_for_the_last_upgraded_member() {
+        let mut directory = Directory::default();
+        (0..3).for_each(|_| add_server(&mut directory));
+        let version = directory.version();
+        assert!(directory.apply(Command::EnableUpdates { version }).is_ok());
+        let mut gate = UpdateGate::default();
+        gate.receive(2, FEATURES);
+        gate.receive(3, FEATURES & !FEATURE_RETURN_LIMITS);
+        assert_eq!(gate.step(1, &directory, Duration::ZERO), None);
+        gate.receive(3, FEATURES);
+        let command = proposal(&mut gate, &directory);
+        assert!(directory.apply(command).is_ok());
+        assert_eq!(directory.encode()[0], 4);
+        let stored = Directory::decode(&directory.encode());
+        assert!(stored.is_ok_and(|it| it.feature_level() == FeatureLevel::ReturnLimits));
     }
 }

@@ -5,13 +5,19 @@ use super::{ReplicaFault, ReplicaState};
 use crate::limits::VERSION_BYTES;
 use crate::outcome::{WriteOutcome, WriteOutcomes};
 use crate::proposal::Write;
+use crate::return_limits::ReturnLimits;
 use crate::versioned_values::{record_of, split, stored_as};
-use batchkv_protocol::limits::RETURNED_BYTES_MAX;
+use ahash::HashSet;
 use batchkv_protocol::record::{Effect, Record, UpdateAnswer, UpdateStatus, decide};
 use batchkv_protocol::{Answer, AnswerSink, Counters, Operation, Position, Refusal};
 #[cfg(feature = "simulation")]
+use batchkv_simulation::budget_mutant::{self, BudgetMutant};
+#[cfg(feature = "simulation")]
 use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation, Engine, PlainOnly};
+
+/// Most bytes of values that the updates of a proposal without limits return. Stored logs depend on this number.
+const RETURNED_BYTES_MAX: usize = 64 << 20;
 
 /// The execution of one group's writes.
 pub(super) struct Execution<'e, E> {
@@ -26,6 +32,9 @@ pub(super) struct Execution<'e, E> {
     buffers: [Vec<u8>; 2],
     /// The length of the values in the answers to updates so far.
     returned_bytes: usize,
+    limits: Option<ReturnLimits>,
+    /// The keys of the writes that the limits have refused.
+    refused_keys: HashSet<Box<[u8]>>,
     outcomes: Vec<WriteOutcome>,
 }
 
@@ -36,6 +45,7 @@ impl<'e, E: Engine> Execution<'e, E> {
         state: &'e mut ReplicaState,
         snapshots: &'e mut SnapshotCursors,
         value_bytes_max: &'e mut usize,
+        limits: Option<ReturnLimits>,
     ) -> Self {
         Self {
             engine,
@@ -45,6 +55,8 @@ impl<'e, E: Engine> Execution<'e, E> {
             value_bytes_max,
             buffers: Default::default(),
             returned_bytes: 0,
+            limits,
+            refused_keys: HashSet::default(),
             values: Vec::new(),
             outcomes: Vec::new(),
         }
@@ -55,7 +67,7 @@ impl<'e, E: Engine> Execution<'e, E> {
         self.outcomes.reserve(writes.len());
         let runs = writes.chunk_by(|one, next| one.is_plain() == next.is_plain());
         for chunk in runs.flat_map(|run| run.chunks(CHUNK_OPERATIONS)) {
-            if chunk[0].is_plain() {
+            if chunk[0].is_plain() && !self.may_refuse(chunk) {
                 self.execute(chunk)?;
                 continue;
             }
@@ -63,14 +75,60 @@ impl<'e, E: Engine> Execution<'e, E> {
                 key: write.key().into(),
             });
             self.engine.prefetch(&placed(self.partition, gets));
-            chunk.iter().try_for_each(|write| self.update(*write))?;
+            if chunk[0].is_plain() {
+                // A refused get must stop the later writes of its key, so the engine gets no write after a get.
+                chunk
+                    .split_inclusive(is_get)
+                    .try_for_each(|run| self.execute_limited(run))?;
+            } else {
+                chunk.iter().try_for_each(|write| self.update(*write))?;
+            }
         }
         Ok(self.outcomes.into())
+    }
+
+    /// Whether the limits may refuse one of these plain writes.
+    fn may_refuse(&self, writes: &[Write<'_>]) -> bool {
+        self.limits.is_some() && (!self.refused_keys.is_empty() || writes.iter().any(is_get))
+    }
+
+    /// Executes plain writes within the limits. Only the last one may be a get.
+    fn execute_limited(&mut self, writes: &[Write<'_>]) -> Result<(), ReplicaFault> {
+        let run_length = if self.refused_keys.is_empty() {
+            writes.len()
+        } else {
+            1
+        };
+        for run in writes.chunks(run_length) {
+            let key = run[run.len() - 1].key();
+            if self.refused_keys.contains(key) {
+                self.outcomes
+                    .push(WriteOutcome::refused(Refusal::TooMuchReturned));
+                continue;
+            }
+            self.execute(run)?;
+            if let (Some(limits), Some(outcome)) = (&mut self.limits, self.outcomes.last_mut())
+                && !limits.take(outcome.value_bytes())
+            {
+                *outcome = WriteOutcome::refused(Refusal::TooMuchReturned);
+                self.refused_keys.insert(key.into());
+            }
+        }
+        Ok(())
     }
 
     /// Executes a write that depends on its record, and adds its effect to the snapshots.
     fn update(&mut self, write: Write<'_>) -> Result<(), ReplicaFault> {
         let (key, update) = (write.key(), write.to_update()?);
+        #[cfg(feature = "simulation")]
+        if budget_mutant::is(BudgetMutant::RefusalOvertaken) {
+            self.refused_keys.clear();
+        }
+        if self.refused_keys.contains(key) {
+            self.outcomes
+                .push(WriteOutcome::refused(Refusal::TooMuchReturned));
+            return Ok(());
+        }
         let ([old, new], values) = (&mut self.buffers, &mut self.values);
         let applied = self
             .engine
@@ -81,11 +139,21 @@ impl<'e, E: Engine> Execution<'e, E> {
                     - u64::from(stored.is_none() && mutant::is(Mutant::VersionUsedAgain));
                 let decided = decide(update, stored.map(record_of), now, next_version, new)
                     .and_then(|(effect, answer)| {
-                        self.returned_bytes += answer.value.map_or(0, <[u8]>::len);
-                        match answer.value.is_some() && self.returned_bytes > RETURNED_BYTES_MAX {
-                            true => Err(Refusal::TooMuchReturned),
-                            false => Ok((effect, answer)),
+                        let Some(value) = answer.value else {
+                            return Ok((effect, answer));
+                        };
+                        self.returned_bytes += value.len();
+                        let fits = match &mut self.limits {
+                            Some(limits) => limits.take(value.len()),
+                            None => self.returned_bytes <= RETURNED_BYTES_MAX,
+                        };
+                        if fits {
+                            return Ok((effect, answer));
                         }
+                        if self.limits.is_some() {
+                            self.refused_keys.insert(key.into());
+                        }
+                        Err(Refusal::TooMuchReturned)
                     });
                 self.outcomes
                     .push(outcome(write, decided.map(|(_, answer)| answer), values));
@@ -176,10 +244,7 @@ fn outcome(
     buffer: &mut Vec<u8>,
 ) -> WriteOutcome {
     match (answer, write) {
-        (Err(reason), _) => WriteOutcome::Refused {
-            code: reason.code(),
-            number: reason.number().unwrap_or(0),
-        },
+        (Err(reason), _) => WriteOutcome::refused(reason),
         (Ok(answer), Write::Update { .. }) => {
             buffer.clear();
             answer.encode(buffer);
@@ -194,6 +259,10 @@ fn outcome(
             },
         },
     }
+}
+
+fn is_get(write: &Write<'_>) -> bool {
+    matches!(write, Write::Get { .. })
 }
 
 fn version_in(stored: &[u8]) -> Result<(&[u8], u64), ReplicaFault> {

@@ -33,6 +33,7 @@ use crate::codec::Malformed;
 use crate::incarnation;
 use crate::outcome::{GroupRefusal, WriteOutcomes};
 use crate::proposal::{Proposal, Write};
+use crate::return_limits::ReturnLimits;
 use batchkv_protocol::Sequence;
 #[cfg(feature = "mutants")]
 use batchkv_simulation::mutant::{self, Mutant};
@@ -232,23 +233,23 @@ impl<E: Exportable> Replica<E> {
                 Ok(()) => ProposalAnswer::Opened { session: name },
                 Err(refused) => ProposalAnswer::Refused(refused),
             }),
-            Proposal::Writes { sequence, writes } => self.apply_once(sequence, &writes),
+            Proposal::Writes { sequence, writes } => self.apply_once(sequence, &writes, None),
             Proposal::TimedWrites {
                 time,
                 sequence,
                 writes,
             } => {
-                let state = &mut self.state;
-                if state.time != 0
-                    || writes
-                        .iter()
-                        .any(|write| matches!(write, Write::Update { .. }))
-                {
-                    state.time = state.time.max(time);
-                }
-                let nanos = time.saturating_mul(1_000_000);
-                state.version = state.version.max(nanos.min(TIMED_VERSION_MAX));
-                self.apply_once(sequence, &writes)
+                self.advance_time(time, &writes);
+                self.apply_once(sequence, &writes, None)
+            }
+            Proposal::LimitedWrites {
+                limits,
+                time,
+                sequence,
+                writes,
+            } => {
+                self.advance_time(time, &writes);
+                self.apply_once(sequence, &writes, Some(limits))
             }
             Proposal::RaiseVersions { version } => {
                 self.state.version = self.state.version.max(version);
@@ -265,15 +266,29 @@ impl<E: Exportable> Replica<E> {
         }
     }
 
+    fn advance_time(&mut self, time: u64, writes: &[Write<'_>]) {
+        let state = &mut self.state;
+        if state.time != 0
+            || writes
+                .iter()
+                .any(|write| matches!(write, Write::Update { .. }))
+        {
+            state.time = state.time.max(time);
+        }
+        let nanos = time.saturating_mul(1_000_000);
+        state.version = state.version.max(nanos.min(TIMED_VERSION_MAX));
+    }
+
     fn apply_once(
         &mut self,
         sequence: Option<Sequence>,
         writes: &[Write<'_>],
+        limits: Option<ReturnLimits>,
     ) -> Result<ProposalAnswer, ReplicaFault> {
         #[cfg(feature = "mutants")]
         let sequence = sequence.filter(|_| !mutant::is(Mutant::SequencesIgnored));
         let Some(sequence) = sequence else {
-            return self.execute(writes).map(ProposalAnswer::Applied);
+            return self.execute(writes, limits).map(ProposalAnswer::Applied);
         };
         match self.state.sessions.admit(sequence) {
             #[cfg(feature = "simulation")]
@@ -281,7 +296,7 @@ impl<E: Exportable> Replica<E> {
                 use batchkv_protocol::record::Change;
                 for write in writes.iter().filter(|write| !write.is_plain()) {
                     if matches!(write.to_update()?.change, Change::Add(_)) {
-                        self.execute(&[*write])?;
+                        self.execute(&[*write], limits)?;
                     }
                 }
                 Ok(ProposalAnswer::Applied(outcomes))
@@ -289,20 +304,25 @@ impl<E: Exportable> Replica<E> {
             Admission::Repeat(outcomes) => Ok(ProposalAnswer::Applied(outcomes)),
             Admission::Refuse(refused) => Ok(ProposalAnswer::Refused(refused)),
             Admission::Apply => {
-                let outcomes = self.execute(writes)?;
+                let outcomes = self.execute(writes, limits)?;
                 self.state.sessions.remember(sequence, &outcomes);
                 Ok(ProposalAnswer::Applied(outcomes))
             }
         }
     }
 
-    fn execute(&mut self, writes: &[Write<'_>]) -> Result<WriteOutcomes, ReplicaFault> {
+    fn execute(
+        &mut self,
+        writes: &[Write<'_>],
+        limits: Option<ReturnLimits>,
+    ) -> Result<WriteOutcomes, ReplicaFault> {
         Execution::new(
             &*self.engine,
             self.partition,
             &mut self.state,
             &mut self.snapshots,
             &mut self.value_bytes_max,
+            limits,
         )
         .run(writes)
     }

@@ -116,6 +116,7 @@ fn replicated<E: Exportable>(
         answered_gets: &set.answered_gets,
         outcomes,
         versions: false,
+        limits: batchkv_cluster::ReturnLimits::NONE,
     };
     if set.positions.len() == operations.len() {
         return handed_on(answer_writes(GROUP, written, refused));
@@ -186,6 +187,7 @@ fn operations_without_an_answer_are_refused() {
         answered_gets: &[(2, 0)],
         outcomes: &[WriteOutcome::Forgotten, WriteOutcome::Mismatch { found: 4 }],
         versions: false,
+        limits: batchkv_cluster::ReturnLimits::NONE,
     };
     let placed: Vec<ChunkOperation<'_>> = (0..).zip(&operations).map(place).collect();
     let engine = Dashmap::new(4, None);

@@ -11,11 +11,12 @@ use super::messages::{BatchRequest, BatchResponse};
 use super::updates::response_of;
 use crate::fault::{Fault, FaultKind};
 use crate::rights::{check_rights, needed_rights};
-use crate::store::{Store, UNANSWERED_MAX};
+use crate::store::{RESPONSE_BYTES_MAX, Store};
 
-/// Most bytes of values in a response. Clients accept messages of 4 MiB, and results without a value need some of them.
-const VALUE_BYTES_MAX: usize = 3 << 20;
+/// Most operations that are executed in one step.
+const STEP_OPERATIONS_MAX: usize = 1024;
 /// Most bytes of an update's result with a counter's value. They are reserved before any value gets space.
+/// That exceeds an update's encoded answer, so a response is full before the server cuts a value short.
 const UPDATE_RESULT_BYTES: usize = 62;
 
 /// Executes the operations in their order.
@@ -30,7 +31,7 @@ pub(super) async fn execute(store: &Store, request: BatchRequest) -> Result<Batc
     let updates = (0..operations.len()).filter(is_update).count();
     let mut results = Results {
         has_writes: operations.has_writes(),
-        value_bytes_max: VALUE_BYTES_MAX.saturating_sub(updates * UPDATE_RESULT_BYTES),
+        value_bytes_max: RESPONSE_BYTES_MAX.saturating_sub(updates * UPDATE_RESULT_BYTES),
         ..Results::default()
     };
     // All answers to a step are in memory at the same time. So the values that were read tell how many operations may follow.
@@ -100,8 +101,8 @@ impl Results {
 
     /// Operations whose values fit a response, if they are as long as those so far.
     fn next_step(&self) -> usize {
-        let step = VALUE_BYTES_MAX * self.operations / self.value_bytes.max(1);
-        step.clamp(1, UNANSWERED_MAX)
+        let step = RESPONSE_BYTES_MAX * self.operations / self.value_bytes.max(1);
+        step.clamp(1, STEP_OPERATIONS_MAX)
     }
 
     fn add(&mut self, answers: &Answers, (index, outcome): (usize, Outcome<'_>)) {

@@ -382,8 +382,8 @@ fn a_value_that_exceeds_the_share_of_its_connection_is_served() {
 #[test]
 fn a_short_value_without_memory_is_refused_and_an_executed_write_is_unknown() {
     let mut config = config();
-    // The connection's own buffers leave 16 KiB.
-    config.buffer_bytes_max = 48 << 10;
+    // The buffers get 49 KiB, and the connection's own ones leave 17 KiB of them.
+    config.buffer_bytes_max = 112 << 10;
     let gateway = Gateway::with(config);
     let append = |bytes| {
         send(

@@ -50,10 +50,10 @@ fn resume<E: Exportable>(
     queue_guard: QueueGuard<E>,
     replica: AnyReplica<E>,
 ) {
-    let versions = group.group().options().versions;
+    let options = group.group().options();
     group.resume(Resumption {
         _queue_guard: queue_guard,
-        versions,
+        options,
         replica: replica.watch.clone(),
         any: Some(replica),
     });

@@ -1,51 +1,109 @@
 //! The memory for the long values with which a group that writes is answered.
 //!
-//! Such an answer cannot be withheld and produced again, as that of a read can.
-//! So its request waits for a reservation before it is proposed.
+//! Such an answer cannot be withheld and produced again, as that of a read can. So the connection finds memory for the expected
+//! values before the group is proposed, and the proposal's [limits](ReturnLimits) keep the real ones within it.
 //! Afterwards each replica remembers the answer for a resend, until the client's next write or a release by the leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 
-use batchkv_cluster::{GroupRefusal, ProposalAnswer, WriteOutcome};
-use batchkv_protocol::Key;
-use batchkv_protocol::record::Effect;
-use batchkv_store::Exportable;
+use batchkv_cluster::{GroupRefusal, ProposalAnswer, ReturnLimits, WriteOutcome};
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
+use batchkv_protocol::{Answer, AnswerSink, Counters, GroupOptions, Operation, Position};
+use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation, Exportable, PlainOnly};
 
 use super::{ReplicatedPartition, ReplicatedShared};
-use crate::budget::answer_limit::{SHORT_BYTES_MAX, returns_value};
+use crate::budget::answer_limit::returns_value;
+use crate::budget::limits::SHORT_BYTES_MAX;
 use crate::executor::Group;
 
-/// Each lookup copies a value. So a group that returns more values than this is expected to return the partition's longest one.
-const LOOKUPS_MAX: usize = 4;
+/// Up to this sum, each value is expected to be as long as the partition's longest one. That saves the lookups.
+const ESTIMATE_BYTES_MAX: usize = 256 << 10;
+
+/// The limits of a group with these options, whose values may have `total_bytes` together.
+#[inline]
+pub(super) fn return_limits(options: &GroupOptions, total_bytes: Option<usize>) -> ReturnLimits {
+    ReturnLimits {
+        each_bytes: options.value_bytes_max.map_or(u64::MAX, u64::from),
+        total_bytes: total_bytes.map_or(u64::MAX, |bytes| bytes as u64),
+    }
+}
 
 impl<E: Exportable> ReplicatedShared<E> {
     /// See [`Executor::returned_bytes`](crate::executor::Executor::returned_bytes). The records may change until the group is applied.
     pub(super) fn returned_bytes(&self, group: &Group<'_>) -> usize {
+        if !group.writes() {
+            return 0;
+        }
+        let returning = || group.operations().filter(returns_value);
+        let count = returning().count();
+        if count == 0 {
+            return 0;
+        }
         let partition = group.header.partition;
         let longest = self
             .groups
             .with(partition, |it| it.replica.value_bytes_max());
-        let longest_bytes = longest.unwrap_or(0);
-        if longest_bytes <= SHORT_BYTES_MAX || !group.writes() {
-            return 0;
-        }
-        let returning = || group.operations().filter(returns_value);
-        if returning().nth(LOOKUPS_MAX).is_some() {
-            return longest_bytes;
+        let estimate = count * longest.unwrap_or(0);
+        // A short command must not wait for the memory of another key's long value.
+        if estimate <= ESTIMATE_BYTES_MAX.min(count * SHORT_BYTES_MAX) {
+            return estimate;
         }
         let slot = self.slots.of(partition);
-        returning().map(|it| self.value_bytes(slot, it.key())).sum()
+        let mut lengths = ValueLengths(0);
+        let mut gets = Vec::with_capacity(count);
+        for operation in returning() {
+            match operation {
+                Operation::List { .. } => lengths.0 += VALUE_BYTES_MAX,
+                _ => gets.push(ChunkOperation::ungrouped(
+                    0,
+                    slot,
+                    Operation::Get {
+                        key: operation.key(),
+                    },
+                )),
+            }
+        }
+        for chunk in gets.chunks(CHUNK_OPERATIONS) {
+            // At the time 0 no record has expired.
+            self.engine.apply_with(
+                chunk,
+                &mut lengths,
+                &mut Counters::default(),
+                &mut PlainOnly { now: 0 },
+            );
+        }
+        lengths.0
+    }
+}
+
+/// Adds up the lengths of values, and copies none.
+struct ValueLengths(usize);
+
+impl AnswerSink for ValueLengths {
+    type Mark = usize;
+
+    fn mark(&self) -> usize {
+        self.0
     }
 
-    fn value_bytes(&self, slot: u32, key: Key<'_>) -> usize {
-        let mut bytes = 0;
-        let _unchanged = self.engine.modify(slot, key, &mut Vec::new(), |stored| {
-            bytes = stored.map_or(0, |record| record.value.len());
-            Effect::Keep
-        });
-        bytes
+    fn rewind(&mut self, mark: usize) {
+        self.0 = mark;
     }
+
+    fn answer(&mut self, _: Position, answer: Answer<'_>) -> bool {
+        if let Answer::Value(value) = answer {
+            self.0 += value.len();
+        }
+        true
+    }
+
+    fn value(&mut self, _: Position, value_bytes: usize) -> Option<&mut [u8]> {
+        self.0 += value_bytes;
+        Some(&mut [])
+    }
+
+    fn refer(&mut self, _: u64) {}
 }
 
 impl<E: Exportable> ReplicatedPartition<E> {

@@ -89,6 +89,10 @@ impl<E: Exportable> MemberApi for ReplicatedShared<E> {
         self.service.waiting_snapshots()
     }
 
+    fn has_return_limits(&self) -> bool {
+        self.clock.has_return_limits()
+    }
+
     fn ask_members(&self, question: Vec<u8>) -> SendFuture<'_, Option<Vec<u8>>> {
         Box::pin(self.service.ask_members(question))
     }

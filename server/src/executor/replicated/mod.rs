@@ -44,6 +44,7 @@ use batchkv_simulation::mutant::{self, Mutant};
 use batchkv_store::{CHUNK_OPERATIONS, ChunkOperation, Evictor, Exportable, KeyLister, Usage};
 use tokio::runtime::Handle;
 
+use self::long_answers::return_limits;
 use crate::executor::admin_api::AdminApi;
 use crate::executor::confirmed_replicas::ConfirmedReplicas;
 use crate::executor::member_api::MemberApi;
@@ -52,6 +53,7 @@ use crate::executor::shared_map::SharedMap;
 use crate::executor::{Executor, Group, GroupDecision, SendFuture, owner_check};
 use admin_handler::AdminHandler;
 use any_replica_reads::AnyReplica;
+use batchkv_protocol::GroupOptions;
 use connection_order::{ConnectionOrder, GroupKind};
 use eviction::LeaderEviction;
 use read_index::ReadIndexQueue;
@@ -63,7 +65,8 @@ const TAKEN_FLAGS: u8 = group_options::SEQUENCE
     | group_options::ALL
     | group_options::LEADER
     | group_options::VERSIONS
-    | group_options::OPENS;
+    | group_options::OPENS
+    | group_options::LIMITED;
 
 /// A deferred group.
 type PendingReplicated<E> = PendingGroup<Resumption<E>>;
@@ -120,8 +123,7 @@ pub(crate) struct QueueGuard<E: Exportable> {
 /// The data with which a group is executed after it has waited for its read index.
 pub struct Resumption<E: Exportable> {
     _queue_guard: QueueGuard<E>,
-    /// Whether answers contain the values' versions.
-    versions: bool,
+    options: GroupOptions,
     /// The replica that is read.
     replica: PartitionView<E>,
     /// Set if any replica may serve the read. It reports how fresh the data is.
@@ -235,8 +237,8 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
             .read_confirmed(replicas, chunk, answers, counters)
     }
 
-    fn returned_bytes<'a>(&self, groups: impl Iterator<Item = Group<'a>>) -> usize {
-        groups.map(|group| self.shared.returned_bytes(&group)).sum()
+    fn returned_bytes(&self, group: &Group<'_>) -> usize {
+        self.shared.returned_bytes(group)
     }
 
     fn submit(&self, group: PendingReplicated<E>) {
@@ -268,7 +270,8 @@ impl<E: Exportable> Executor for ReplicatedExecutor<E> {
             let read = shared.read(
                 chunk,
                 &resumption.replica,
-                (slot, resumption.versions),
+                slot,
+                &resumption.options,
                 answers,
                 &mut counted,
             );
@@ -345,7 +348,8 @@ impl<E: Exportable> ReplicatedShared<E> {
         &self,
         chunk: &[ChunkOperation<'_>],
         replica: &PartitionView<E>,
-        (slot, versions): (u32, bool),
+        slot: u32,
+        options: &GroupOptions,
         answers: &mut impl AnswerSink,
         counters: &mut Counters,
     ) -> usize {
@@ -353,8 +357,13 @@ impl<E: Exportable> ReplicatedShared<E> {
         self.count_uses(chunk.iter().map(|placed| placed.operation));
         let reader = self.reader(partition, replica.time());
         let mut reader = reader.timed_by(Some(&self.clock));
+        let mut read = |chunk: &[ChunkOperation<'_>]| {
+            return_limits(options, None).read(answers, counters, |answers, counters| {
+                reader.read(chunk, options.versions, answers, counters)
+            })
+        };
         if partition == slot {
-            return reader.read(chunk, versions, answers, counters);
+            return read(chunk);
         }
         // An array on the stack: an allocation would take longer than the copy.
         let placed: [ChunkOperation<'_>; CHUNK_OPERATIONS] =
@@ -362,8 +371,7 @@ impl<E: Exportable> ReplicatedShared<E> {
                 partition: slot,
                 ..chunk[at.min(chunk.len() - 1)]
             });
-        let placed = &placed[..chunk.len().min(CHUNK_OPERATIONS)];
-        reader.read(placed, versions, answers, counters)
+        read(&placed[..chunk.len().min(CHUNK_OPERATIONS)])
     }
 
     fn reader(&self, partition: u32, time: u64) -> ReplicaReader<'_, E> {

@@ -133,10 +133,10 @@ impl<E: Exportable> ReadIndexQueue<E> {
                     group.refuse(Answer::Refused(Refusal::Busy));
                 }
                 Some((epoch, replica)) if *epoch == group.group().header.epoch => {
-                    let versions = group.group().options().versions;
+                    let options = group.group().options();
                     group.resume(Resumption {
                         _queue_guard: queue_guard,
-                        versions,
+                        options,
                         replica: replica.clone(),
                         any: None,
                     });

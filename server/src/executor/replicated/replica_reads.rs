@@ -24,14 +24,6 @@ impl<E: Exportable> ReplicatedShared<E> {
 
     /// See [`Executor::confirm`](crate::executor::Executor::confirm).
     pub(super) async fn confirm(&self, partitions: Vec<u32>) -> ConfirmedReplicas {
-        let mut confirmed = self.confirm_usable(&partitions).await;
-        confirmed.has_unusable = partitions.into_iter().any(|partition| {
-            confirmed.slot(partition).is_none() && self.groups.with(partition, |_| ()).is_some()
-        });
-        confirmed
-    }
-
-    async fn confirm_usable(&self, partitions: &[u32]) -> ConfirmedReplicas {
         let generation = self.generation();
         let group = |running: &LocalGroup<_, _>| {
             // With a full disk, a follower may never reach the read index.
@@ -48,7 +40,6 @@ impl<E: Exportable> ReplicatedShared<E> {
         };
         let mut confirmed = ConfirmedReplicas {
             partitions: vec![None; last as usize + 1],
-            has_unusable: false,
             generation,
             now,
         };

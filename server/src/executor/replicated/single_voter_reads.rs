@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use batchkv_cluster::ownership;
 use batchkv_protocol::group_options;
-use batchkv_protocol::{AnswerSink, Counters};
+use batchkv_protocol::{AnswerSink, Counters, GroupOptions};
 use batchkv_store::{ChunkOperation, Exportable};
 
 use super::{ReplicatedExecutor, refuse_gets, writes};
@@ -70,9 +70,14 @@ impl<E: Exportable> ReplicatedExecutor<E> {
         let read = self.shared.groups.with(partition, |running| {
             let term = running.handle.single_voter_term()?;
             let (slot, mut counted) = (self.shared.slots.of(partition), *counters);
-            let read =
-                self.shared
-                    .read(gets, &running.replica, (slot, false), answers, &mut counted);
+            let read = self.shared.read(
+                gets,
+                &running.replica,
+                slot,
+                &GroupOptions::default(),
+                answers,
+                &mut counted,
+            );
             (running.handle.single_voter_term() == Some(term)).then_some((read, counted))
         });
         match read.flatten() {

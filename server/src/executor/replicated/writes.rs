@@ -9,7 +9,7 @@ use batchkv_cluster::ownership;
 use batchkv_cluster::state_machines::{self, AppliedPosition};
 use batchkv_cluster::versioned_values::split;
 use batchkv_cluster::{
-    GroupRefusal, Proposal, ProposalAnswer as Applied, Write, WriteOutcome, WriteSet,
+    GroupRefusal, Proposal, ProposalAnswer as Applied, ReturnLimits, Write, WriteOutcome, WriteSet,
 };
 use batchkv_consensus::{GroupHandle, ProposeError, StateMachine};
 use batchkv_protocol::group_options::{ANY_VERSION, Ack, GroupOptions, RESTORED};
@@ -21,7 +21,9 @@ use batchkv_store::{ChunkOperation, Exportable};
 use tokio::time::{Instant, timeout};
 
 use super::any_replica_reads::AnyReplica;
+use super::long_answers::return_limits;
 use super::{PendingReplicated, QueueGuard, ReplicatedPartition};
+use crate::budget::answer_limit::returns_value;
 
 /// How long a group that all voters must store waits for the last of them: longer than clients wait.
 const HOLDERS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,6 +41,7 @@ pub struct ProposedGroup<E: Exportable> {
     /// The gets that are executed when the writes are applied; `None` if a listing waits, too.
     waiting_gets: Option<usize>,
     options: GroupOptions,
+    limits: ReturnLimits,
     /// Whether the group is answered when it is appended.
     is_acked_by_leader: bool,
     /// Set when the group was acknowledged before it is applied.
@@ -102,7 +105,12 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, queue_guar
         Err(Refusal::NoUpdates) if group.group().operations().all(|it| it.is_plain()) => None,
         Err(reason) => return group.refuse(Answer::Refused(reason)),
     };
-    let Some((bytes, positions, answered_gets)) = proposal(&group, &options, time) else {
+    let limits = if shared.clock.has_return_limits() {
+        return_limits(&options, group.returned_bytes_max())
+    } else {
+        ReturnLimits::NONE
+    };
+    let Some((bytes, positions, answered_gets)) = proposal(&group, &options, time, limits) else {
         return group.refuse(Answer::Refused(Refusal::ValueTooLong));
     };
     let is_acked_by_leader = options.ack == Ack::Leader && only_stores(&group);
@@ -122,6 +130,7 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, queue_guar
         answered_gets,
         waiting_gets,
         options,
+        limits,
         is_acked_by_leader,
         early: None,
         memory,
@@ -162,6 +171,7 @@ fn proposal<E: Exportable>(
     group: &PendingReplicated<E>,
     options: &GroupOptions,
     time: Option<u64>,
+    limits: ReturnLimits,
 ) -> Option<ProposalParts> {
     if options.opens {
         return Some((Proposal::OpenSession.encode().ok()?, Vec::new(), Vec::new()));
@@ -179,6 +189,14 @@ fn proposal<E: Exportable>(
     }
     let sequence = options.sequence;
     let proposal = match time {
+        Some(time) if limits != ReturnLimits::NONE && operations.iter().any(returns_value) => {
+            Proposal::LimitedWrites {
+                limits,
+                time,
+                sequence,
+                writes,
+            }
+        }
         Some(time) => Proposal::TimedWrites {
             time,
             sequence,
@@ -319,6 +337,7 @@ impl<E: Exportable> ProposedGroup<E> {
             answered_gets: &self.answered_gets,
             outcomes,
             versions: self.options.versions,
+            limits: self.limits,
         };
         if is_all_proposed(group, &self.positions) {
             return answer_writes(group.group().number, written, refuse);

@@ -13,7 +13,6 @@ use tokio::net::TcpStream;
 use crate::budget::answer_limit::AnswerLimit;
 use crate::budget::buffers::{InputBuffer, OutputBuffer, OutputBuffers};
 use crate::budget::connection_limit::TooManyConnections;
-use crate::budget::reservations::SHORT_BYTES_MAX;
 use crate::native::open_requests::FinishedRequest;
 use crate::native::protocol_error::write_error;
 use crate::native::session::{ChunkBuffer, Progress, Session};
@@ -62,13 +61,18 @@ pub(crate) trait Protocol<X: DynExecutor + ?Sized>: Sized {
     /// The length for which the next request in `input` needs a reservation, as far as it is known; 0 if it must not wait for one.
     fn request_bytes(&self, input: &Self::Input) -> usize;
 
-    /// Tells the session the length that the request's reservation covers, for the next call of [`advance`](Self::advance).
-    fn limit_request(&mut self, _bytes_max: usize) {}
+    /// Whether the session keeps a long request that is complete, because more may be added to it.
+    fn keeps_long_request(&self) -> bool {
+        false
+    }
+
+    /// The length of the answers that the session holds or awaits, and that only the connection's reservation covers.
+    fn held_answer_bytes(&self) -> usize;
 
     /// Bounds each answer of the next call of [`advance`](Self::advance).
     fn limit_answers(&mut self, bytes_max: usize);
 
-    /// The length of the answer for which that call has returned [`Progress::More`]; 0 if it has withheld none.
+    /// The limit that the session needs for the answer at which that call has stopped; 0 if it has withheld none.
     fn withheld_bytes(&self) -> usize;
 
     /// Operations that were served so far.
@@ -193,26 +197,19 @@ impl<X: DynExecutor + ?Sized> Protocol<X> for Session<X::Resumption> {
         if !self.is_greeted() || self.is_member_or_operator() {
             return 0;
         }
-        let frame_bytes = input.first_frame_bytes().unwrap_or(0);
-        frame_bytes.max(self.returned_bytes())
+        input.first_frame_bytes().unwrap_or(0)
     }
 
-    fn limit_request(&mut self, bytes_max: usize) {
-        self.returned_bytes_max = if self.is_member_or_operator() {
-            usize::MAX
-        } else {
-            bytes_max
-        };
+    fn held_answer_bytes(&self) -> usize {
+        self.reserved_bytes()
     }
 
-    /// A session with many pending bytes never waits for a reservation. During a wait, those bytes would be exempt from their bound.
+    /// A member has reserved the memory for the answers to the operations that it forwards.
     fn limit_answers(&mut self, bytes_max: usize) {
-        let may_wait =
-            || self.pending_bytes() <= SHORT_BYTES_MAX as u64 && !self.is_member_or_operator();
-        self.answer_limit = if bytes_max < usize::MAX && may_wait() {
-            AnswerLimit::new(bytes_max)
-        } else {
+        self.answer_limit = if self.is_member_or_operator() {
             AnswerLimit::NONE
+        } else {
+            AnswerLimit::new(bytes_max)
         };
     }
 

@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::protocol::Protocol;
 use super::reservations::stall_limit;
 use super::{Connection, ConnectionEnd};
-use crate::budget::Budget;
+use crate::budget::{Budget, Charge, Pressure};
 use crate::net::dyn_executor::DynExecutor;
 use crate::stats::CloseReason;
 
@@ -41,13 +41,7 @@ struct Chunk {
     bytes: Box<[u8]>,
     start: usize,
     end: usize,
-    budget: Arc<Budget>,
-}
-
-impl Drop for Chunk {
-    fn drop(&mut self) {
-        self.budget.remove_read_ahead(CHUNK_BYTES as u64);
-    }
+    _charge: Charge,
 }
 
 impl ReadAhead {
@@ -81,16 +75,18 @@ impl ReadAhead {
     /// The last chunk, which has space left. `None` at the limit of the connection or of the server.
     fn unfilled(&mut self, budget: &Arc<Budget>) -> Option<&mut Chunk> {
         if self.0.back().is_none_or(|last| last.end == CHUNK_BYTES) {
-            let is_allowed = self.0.len() < READ_AHEAD_BYTES_MAX / CHUNK_BYTES
-                && budget.add_read_ahead(CHUNK_BYTES as u64);
-            if !is_allowed {
+            if self.0.len() == READ_AHEAD_BYTES_MAX / CHUNK_BYTES
+                || budget.pressure() == Pressure::High
+            {
                 return None;
             }
+            let mut charge = budget.charge();
+            charge.set(CHUNK_BYTES);
             self.0.push_back(Chunk {
                 bytes: vec![0; CHUNK_BYTES].into(),
                 start: 0,
                 end: 0,
-                budget: Arc::clone(budget),
+                _charge: charge,
             });
         }
         self.0.back_mut()
@@ -127,13 +123,13 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
 
     async fn read_until_writable(&mut self) -> Result<(), ConnectionEnd> {
         let time_limit = self.context.time_limit;
-        let has_long_output = self.has_long_output();
+        let has_reservation = self.reservation.bytes() > 0;
         while let Some(chunk) = self.ahead.unfilled(&self.context.budget) {
             let read = read_unless_writable(&mut self.stream, &mut chunk.bytes[chunk.end..]);
             let read = tokio::select! {
                 biased;
                 read = timeout(time_limit, read) => read,
-                () = stall_limit(&self.context.budget, has_long_output) => return Err(ConnectionEnd::Stalled),
+                () = stall_limit(&self.context.budget, has_reservation) => return Err(ConnectionEnd::Stalled),
             };
             match read {
                 Ok(Some(count)) => chunk.end += count,

@@ -9,8 +9,10 @@ use super::protocol::Protocol;
 use super::reservations::stall_limit;
 use super::wakeups::Wakeup;
 use super::{Connection, ConnectionEnd};
+use crate::budget::Pressure;
 use crate::budget::buffers::InputBuffer;
 use crate::budget::connection_limit::RESERVE_HELLO_TIME;
+use crate::budget::lanes::Purpose;
 use crate::net::dyn_executor::DynExecutor;
 use crate::stats::CloseReason;
 
@@ -41,8 +43,8 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         &mut self,
         notified: impl Future<Output = ()>,
     ) -> Result<(), ConnectionEnd> {
-        if let Some(bytes) = self.prepare_input()? {
-            return self.await_request_reservation(bytes, notified).await;
+        if let Some(need) = self.prepare_input() {
+            return self.await_input_need(need, notified).await;
         }
         // A peer that always sends more must not delay the stop.
         if self.context.is_stopping() {
@@ -54,7 +56,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         } else {
             self.frame_since = None;
         }
-        let is_long = self.has_long_input();
+        let is_long = self.reservation.has(Purpose::Request);
         let deadline = match self.frame_since {
             Some(since) if self.refusal().is_some() => since + RESERVE_HELLO_TIME,
             Some(since) => since + self.context.time_limit,
@@ -78,7 +80,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
                 Wakeup::Stop => self.shut_down().await,
                 Wakeup::Deadline => self.late().await,
             },
-            () = stalled => return Err(self.refuse_stalled_request()),
+            () = stalled, if is_long => return Err(self.refuse_stalled_request()),
         };
         self.take(received)
     }
@@ -86,7 +88,7 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
     /// The capacity to which the input may grow, unless a single request needs more.
     fn choose_input_bytes(&mut self) -> usize {
         let budget = &self.context.budget;
-        if P::IS_PIPELINED && budget.is_plentiful() {
+        if P::IS_PIPELINED && budget.pressure() == Pressure::Low {
             PIPELINE_BYTES
         } else if budget.allows_large_steps() {
             self.has_large_step_input = true;
@@ -145,7 +147,6 @@ impl<X: DynExecutor + ?Sized, P: Protocol<X>> Connection<'_, X, P> {
         if received == 0 {
             return Err(ConnectionEnd::PeerClosed);
         }
-        self.end_request_reservation();
         self.read_at = Instant::now();
         self.quiet_since = self.read_at;
         self.session.read_at(self.read_at);

@@ -7,7 +7,7 @@ use batchkv_protocol::record::{Change, Update};
 use batchkv_security::Rights;
 
 use super::{AdvanceContext, Phase, Session, SessionEnd};
-use crate::budget::answer_limit::SHORT_BYTES_MAX;
+use crate::budget::limits::SHORT_BYTES_MAX;
 use crate::dispatch::{Drained, Store};
 use crate::resp::answers::Failure;
 use crate::resp::commands::{self, Command, Job, Words};
@@ -22,9 +22,7 @@ use crate::resp::replies::{Error, Replies};
 use crate::resp::reply_tag::Format;
 use crate::resp::strings::{self, Plan};
 use crate::resp::task::Task;
-use crate::resp::transaction::{
-    Call, QUEUED_BYTES_MAX, SplitTransaction, Transaction, WORD_BYTES, Watch, too_long,
-};
+use crate::resp::transaction::{Call, SplitTransaction, Transaction, WORD_BYTES, Watch, too_long};
 
 impl<X: RedisExecutor + ?Sized> Session<X> {
     /// Checks that the client may now send this command with `count` words.
@@ -234,11 +232,12 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
     /// Queues a script, or a command of a transaction.
     pub(super) fn queue_copied(&mut self, call: Call, replies: &mut Replies<'_>) {
         self.queued_bytes += WORD_BYTES;
+        let bytes_max = self.queued_bytes_max();
         let Some(transaction) = &mut self.transaction else {
             return self.queue(call);
         };
-        if self.queued_bytes > QUEUED_BYTES_MAX {
-            return self.refuse(None, &too_long(), replies);
+        if self.queued_bytes > bytes_max {
+            return self.refuse(None, &too_long(bytes_max), replies);
         }
         replies.raw(b"+QUEUED\r\n");
         if transaction.is_aborted {
@@ -290,9 +289,14 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         reply: impl FnOnce(Vec<Outcome>) -> Vec<u8> + Send + 'static,
     ) {
         let rights = self.client.peer.rights();
-        let caller = Caller::new(rights, self.client.is_resp3, &self.counted.0);
+        let caller = Caller::new(
+            rights,
+            self.client.is_resp3,
+            &self.dispatcher.budget,
+            &self.counted.0,
+        );
         // The reservation of a long command also covers the values that its jobs read and write.
-        caller.allow_bytes((SHORT_BYTES_MAX + self.queued_bytes).min(self.answer_limit.bytes_max));
+        caller.allow_bytes(SHORT_BYTES_MAX + self.queued_bytes);
         let queues = Arc::clone(&self.server.queues);
         let store = self.store();
         self.phase = Phase::Running(Task::start(self.dispatcher.member(), |task| async move {

@@ -14,7 +14,7 @@ use crate::resp::inline;
 use crate::resp::parse::{self, Fault, LINE_BYTES_MAX};
 use crate::resp::redis_executor::RedisExecutor;
 use crate::resp::replies::{Error, Replies};
-use crate::resp::transaction::{self, Call, QUEUED_BYTES_MAX, WORD_BYTES};
+use crate::resp::transaction::{self, Call, WORD_BYTES};
 
 /// What comes next in the input.
 pub(super) enum InputState {
@@ -210,6 +210,7 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
         input: &mut Bytes,
     ) -> Result<Step, Fault> {
         let has_pending = self.has_pending();
+        let bytes_max = self.queued_bytes_max();
         while let InputState::Copied {
             call,
             left: left @ 1..,
@@ -218,13 +219,13 @@ impl<X: RedisExecutor + ?Sized> Session<X> {
             let Some(argument) = parse::argument(input.held(), 0)? else {
                 return Ok(Step::Starved);
             };
-            if argument.bytes > VALUE_BYTES_MAX || self.queued_bytes > QUEUED_BYTES_MAX {
+            if argument.bytes > VALUE_BYTES_MAX || self.queued_bytes > bytes_max {
                 if has_pending {
                     return Ok(Step::Blocked);
                 }
                 self.input_state = InputState::skipping(*left, None);
                 let error = Failure::of_value(argument.bytes)
-                    .map_or_else(transaction::too_long, Error::from);
+                    .map_or_else(|| transaction::too_long(bytes_max), Error::from);
                 self.refuse(None, &error, replies);
                 return Ok(Step::Done);
             }

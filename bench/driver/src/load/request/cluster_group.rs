@@ -41,6 +41,7 @@ impl PartitionGroup for Request {
             partition: steps[0].partition(),
             writes: steps.iter().any(is_write),
             versions: false,
+            value_bytes_max: None,
             // A replica that lags could lack a user's record, and the survey must find each one.
             reads: if steps[0].kind() == StepKind::SurveyGet {
                 Reads::Linearizable

@@ -322,7 +322,7 @@ fn flags_without_a_meaning_are_measured_and_others_read() {
         (8, None),
         (16, None),
         (64, Some("records of a scan")),
-        (128 + 1, None),
+        (128 + 2, Some("unknown group flags 130")),
         (12, Some("unknown group flags 12")),
         (33, Some("unknown group flags 33")),
         (32, Some("unknown opening of a session")),
@@ -394,8 +394,15 @@ fn the_longest_group_of_each_kind_fits_a_frame() {
 
 fn arbitrary_options() -> impl Strategy<Value = GroupOptions> {
     let sequence = any::<Option<[u64; 3]>>();
-    (sequence, any::<Option<u64>>(), 0..3_u8, any::<bool>()).prop_map(
-        |(sequence, any, ack, versions)| GroupOptions {
+    let limit = proptest::option::of(0..1_u32 << 20);
+    (
+        sequence,
+        any::<Option<u64>>(),
+        0..3_u8,
+        any::<bool>(),
+        limit,
+    )
+        .prop_map(|(sequence, any, ack, versions, limit)| GroupOptions {
             sequence: sequence.map(|[session, one, other]| Sequence {
                 session,
                 number: one.max(other),
@@ -404,9 +411,9 @@ fn arbitrary_options() -> impl Strategy<Value = GroupOptions> {
             any,
             ack: [Ack::Quorum, Ack::All, Ack::Leader][usize::from(ack)],
             versions,
+            value_bytes_max: limit.filter(|_| any.is_none()),
             ..GroupOptions::default()
-        },
-    )
+        })
 }
 
 proptest! {

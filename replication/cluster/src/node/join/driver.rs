@@ -256,7 +256,7 @@ impl Joiner {
             match group.propose(command.encode().into(), ()).await {
                 Ok(Ok(_)) => {
                     // No other server can have joined yet.
-                    let enable = Command::EnableUpdates { version: 1 }.encode();
+                    let enable = Command::EnableReturnLimits { version: 1 }.encode();
                     let enabled = group.propose(enable.into(), ()).await;
                     enabled
                         .map_err(|it| broken(&it))?
