@@ -86,7 +86,7 @@ impl ExactlyOnce {
         }
     }
 
-    /// An owned batch is freed before its answers come.
+    /// Sends the batch once, and waits for its answers. It frees an owned batch before it waits.
     async fn send(
         &self,
         batch: Cow<'_, Batch>,

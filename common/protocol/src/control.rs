@@ -63,6 +63,8 @@ pub const FEATURE_SCANS: u64 = 64;
 
 /// The server knows [updates](crate::record) and [listings](crate::listing). Clients require it, and so does a cluster of a joining server.
 pub const FEATURE_UPDATES: u64 = 512;
+/// A joining server can apply proposals that limit their returned values. A cluster requires it once it uses such proposals.
+pub const FEATURE_RETURN_LIMITS: u64 = 262_144;
 const _: () = assert!(
     (FEATURE_STORE_STATE | crate::LoginPolicy::FEATURES) & crate::DurabilityLevel::FEATURES == 0
 );

@@ -34,7 +34,7 @@
 //!   - This flag needs the feature [`FEATURE_SCANS`](crate::control::FEATURE_SCANS). Servers without it refuse the group.
 //! - *limited*, not with *any*: no answer has a value of more than `bytes`.
 //!   - An operation that would return a longer one is refused with [`TooMuchReturned`](crate::Refusal::TooMuchReturned).
-//!     So are the group's later operations on that key, so that the client can resend them in their order.
+//!     So are the group's later writes of that key, so that the client can resend them in their order. A later read may be answered.
 //!   - Members set it for the operations that they forward, once all members know it. Servers of 0.1.3 refuse the group.
 
 use crate::frame::{Malformed, within};

@@ -58,7 +58,7 @@ pub trait RequestReservation: Send + Sync {
     /// Executes one [scan](Batch::scan).
     fn scan<'a>(&'a self, start: &'a [u8], records_max: u32) -> SendFuture<'a, Answers>;
 
-    /// Gives back all memory but that of a response of `bytes`. Returns `false` if none is left, so that the response counts as short.
+    /// Resizes the reservation to a response of `bytes`. Returns `false` if it covers none, so that the response counts as a short one.
     fn cover_response(&self, bytes: usize) -> bool;
 }
 

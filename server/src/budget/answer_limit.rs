@@ -41,7 +41,13 @@ pub(crate) fn returns_value(operation: &Operation<'_>) -> bool {
     match operation {
         Operation::Put { .. } | Operation::Delete { .. } => false,
         Operation::Get { .. } | Operation::List { .. } => true,
-        Operation::Update { update, .. } => Update::decode(update)
-            .is_ok_and(|it| it.returns != Returns::Nothing && !matches!(it.change, Change::Add(_))),
+        Operation::Update { update, .. } => {
+            Update::decode(update).is_ok_and(|it| match it.returns {
+                Returns::Nothing => false,
+                // An unmet condition returns the old value, even if that is no counter.
+                Returns::Old => true,
+                Returns::New => !matches!(it.change, Change::Add(_)),
+            })
+        }
     }
 }

@@ -209,11 +209,26 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
             .saturating_sub(self.uncharged_value_bytes())
     }
 
+    fn has_return_limits(&self) -> bool {
+        let member = self.dispatcher.member();
+        member.is_some_and(|it| it.has_return_limits())
+    }
+
+    /// How many operations of the next batch may return values. A leader of 0.1.3 knows no limits, and executes the operations after
+    /// one that it refuses. So beside such members, a batch ends with its first value.
+    fn values_max(&self) -> usize {
+        if self.has_return_limits() {
+            self.allowance.values_max(self.free_bytes())
+        } else {
+            1
+        }
+    }
+
     /// Plans the next operations, forwards their writes, and confirms the replicas for their reads.
     fn start(&mut self) {
         self.queue.forget_answers();
         self.allowance.shrink(0);
-        let values_max = self.allowance.values_max(self.free_bytes());
+        let values_max = self.values_max();
         let queue = &mut self.queue;
         let (values, batch) = plan::plan(&queue.batch, &mut queue.sources, values_max);
         queue.has_one_value = values == 1;
@@ -286,7 +301,7 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
 
     /// Asks the leaders for the next reads that no replica here can answer.
     fn fetch(&mut self) {
-        let values_max = self.allowance.values_max(self.free_bytes());
+        let values_max = self.values_max();
         let (values, batch) = self
             .queue
             .take_later_round(values_max, Queue::lacks_replica);
@@ -305,7 +320,7 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
             return false;
         }
         let values_max = if self.queue.knows_lengths() && !is_long {
-            self.allowance.values_max(self.free_bytes())
+            self.values_max()
         } else {
             1
         };
@@ -324,7 +339,7 @@ impl<X: BatchExecutor + ?Sized> Pipeline<X> {
             value_bytes: values * limit.unwrap_or(0),
         });
         let dispatcher = Arc::clone(&self.dispatcher);
-        let limit = limit.filter(|_| dispatcher.member().is_some_and(|it| it.has_return_limits()));
+        let limit = limit.filter(|_| self.has_return_limits());
         let inbox = Arc::downgrade(&self.inbox);
         // The forwarder sends the batch only while the inbox exists. A cancelled HTTP or gRPC call drops its inbox,
         // so clients that give up and retry cannot pile up forwarded batches.

@@ -1,7 +1,9 @@
 //! The operations of a member's [pipeline](super::pipeline), and the leaders' answers to them. This module has no I/O.
 
+use std::collections::BTreeMap;
+
 use batchkv_client::{Answers, Batch};
-use batchkv_protocol::{Answer, Position, Refusal};
+use batchkv_protocol::{Answer, Operation, Position, Refusal};
 
 use super::plan::{self, MissingAnswer, Source};
 use crate::budget::answer_limit::returns_value;
@@ -28,6 +30,14 @@ pub(super) struct Queue {
     later_rounds: Vec<LaterRound>,
     /// For each operation of a later round: the round, and the operation's index in it. These answers replace those of `sources`.
     later_places: Vec<Option<(u32, u32)>>,
+    last_resends: BTreeMap<Vec<u8>, KeyResend>,
+}
+
+/// The last round that has resent operations on a key.
+struct KeyResend {
+    round: u32,
+    /// The first of these operations in the queue.
+    first: usize,
 }
 
 /// A batch of operations that were fetched or resent after their plan.
@@ -57,6 +67,7 @@ impl Queue {
         self.forwarded = Answers::default();
         self.later_rounds.clear();
         self.later_places.clear();
+        self.last_resends.clear();
     }
 
     /// Stores the response to the last plan, which comes with its replicas, or to the last later round.
@@ -81,6 +92,9 @@ impl Queue {
         &self,
         at: usize,
     ) -> Option<Result<Answer<'_>, MissingAnswer<'_>>> {
+        if !self.last_resends.is_empty() && self.has_overtaken(at) {
+            return Some(Ok(Answer::Refused(Refusal::TooMuchReturned)));
+        }
         let (answers, index) = match (self.later_round(at), self.sources[at]) {
             (Some((round, index)), _) => (&round.answers, index),
             (None, Source::Leader { index, .. }) => (&self.forwarded, index),
@@ -99,6 +113,17 @@ impl Queue {
             answers,
             index,
         ))
+    }
+
+    /// Whether a leader has answered this read before an earlier operation on its key was resent. Its value may be the older one.
+    #[cold]
+    fn has_overtaken(&self, at: usize) -> bool {
+        let operation = self.batch.operation(at);
+        let round = self.later_places[at].map(|(round, _)| round);
+        let is_answered = round.is_some() || self.sources[at] != Source::Replica;
+        let is_read = !operation.is_write() && !matches!(operation, Operation::List { .. });
+        let resend = self.last_resends.get(operation.key().bytes());
+        is_read && is_answered && resend.is_some_and(|it| it.first < at && round < Some(it.round))
     }
 
     /// Whether the next operation is a get that no leader has executed, because an earlier operation tells its value.
@@ -121,11 +146,13 @@ impl Queue {
         )
     }
 
-    /// Whether the refusal of the next operation proves that its value is long, because a single value may always be short.
+    /// Whether the refusal of the next operation proves that its value is long. It does if the operation was the only one with a value
+    /// in its batch, because such a batch has at least the limit for short values.
     pub(super) fn is_next_long(&self) -> bool {
         let round = self.later_round(self.next);
         let has_one_value = round.map_or(self.has_one_value, |(round, _)| round.has_one_value);
-        has_one_value && returns_value(&self.batch.operation(self.next))
+        let is_own_refusal = self.last_resends.is_empty() || !self.has_overtaken(self.next);
+        has_one_value && is_own_refusal && returns_value(&self.batch.operation(self.next))
     }
 
     /// Whether the last round has shown the length of a refused value.
@@ -153,6 +180,12 @@ impl Queue {
             }
             if wanted(self, at) {
                 let operation = self.batch.operation(at);
+                let key = operation.key().bytes();
+                let is_first = self.last_resends.get(key).is_none_or(|it| it.round < round);
+                if is_first && self.is_refused(at) {
+                    let resend = KeyResend { round, first: at };
+                    self.last_resends.insert(key.to_vec(), resend);
+                }
                 values += usize::from(returns_value(&operation));
                 self.later_places[at] = Some((round, plan::forward(&mut batch, &operation)));
                 last = at;
@@ -171,5 +204,46 @@ impl Queue {
             has_one_value: values == 1,
         });
         (values, batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use batchkv_protocol::AnswerSink as _;
+
+    use super::*;
+
+    const REFUSED: Answer<'static> = Answer::Refused(Refusal::TooMuchReturned);
+    const POSITION: Position = Position {
+        group: 0,
+        operation: 0,
+    };
+
+    fn receive(queue: &mut Queue, answers: &[Answer<'_>]) {
+        let mut response = Answers::default();
+        for answer in answers {
+            response.answer(POSITION, *answer);
+        }
+        queue.receive(response, None);
+    }
+
+    #[test]
+    fn a_read_that_has_overtaken_a_refused_one_of_its_key_is_resent_after_it() {
+        let mut queue = Queue::default();
+        for key in [b"k", b"k", b"x", b"k"] {
+            queue.batch.get(key).unwrap();
+            queue.places.push((POSITION, 0));
+            queue.sources.push(Source::Replica);
+        }
+        queue.take_later_round(4, Queue::lacks_replica);
+        let [first, older, newer] = [b"1", b"2", b"3"].map(|value| Answer::Value(value));
+        receive(&mut queue, &[first, REFUSED, older, older]);
+        for at in [1, 3] {
+            assert!(queue.is_refused(at));
+            assert_eq!(queue.take_later_round(1, Queue::is_refused).1.len(), 1);
+            receive(&mut queue, &[newer]);
+        }
+        let answers = [0, 1, 2, 3].map(|at| queue.leaders_answer(at).unwrap().unwrap());
+        assert_eq!(answers, [first, newer, older, newer]);
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use batchkv_protocol::control::{
-    FEATURE_CLUSTER, FEATURE_MAP, FEATURE_REFERENCES, FEATURE_SCANS, FEATURE_SERVER_TIME,
-    FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES, FEATURE_UPDATES, MAGIC,
-    THREAD_TIMES_SETTING, VERSION,
+    FEATURE_CLUSTER, FEATURE_MAP, FEATURE_REFERENCES, FEATURE_RETURN_LIMITS, FEATURE_SCANS,
+    FEATURE_SERVER_TIME, FEATURE_STATUS, FEATURE_STORE_STATE, FEATURE_THREAD_TIMES,
+    FEATURE_UPDATES, MAGIC, THREAD_TIMES_SETTING, VERSION,
 };
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::store_state::STORE_STATE_SETTING;
@@ -17,6 +17,7 @@ use batchkv_protocol::{
 };
 use batchkv_telemetry::ThreadTimes;
 
+use crate::executor::member_api::MemberApi;
 use crate::executor::shared_map::SharedMap;
 use crate::native::protocol_error::ProtocolError;
 
@@ -77,12 +78,12 @@ pub(crate) struct HandshakeResult {
 }
 
 impl ServerIdentity {
-    /// Answers a peer's hello. `is_member` and `scans` tell whether the server is a cluster's member,
-    /// and whether it supports scans.
+    /// Answers a peer's hello. `member` is `None` outside a cluster, and `scans` tells whether the server supports scans.
     pub(crate) fn greet(
         &self,
         control: &Control,
-        (is_member, scans): (bool, bool),
+        member: Option<&dyn MemberApi>,
+        scans: bool,
         out: &mut SendBuffer,
     ) -> Result<HandshakeResult, ProtocolError> {
         let hello = Hello::from_control(control).ok_or(ProtocolError::NoHello)?;
@@ -92,8 +93,11 @@ impl ServerIdentity {
                 max: hello.version_max,
             });
         }
+        let is_member = member.is_some();
+        let has_return_limits = member.is_some_and(MemberApi::has_return_limits);
+        let required = FEATURE_UPDATES | (u64::from(has_return_limits) * FEATURE_RETURN_LIMITS);
         match hello.role {
-            NEWCOMER if is_member && hello.features & FEATURE_UPDATES == 0 => {
+            NEWCOMER if is_member && hello.features & required != required => {
                 return Err(ProtocolError::NewcomerTooOld);
             }
             NEWCOMER if is_member => {}

@@ -21,9 +21,7 @@ pub(crate) enum ProtocolError {
     NoCluster,
     #[error("a peer said hello, but peers have a port of their own, which the directory names")]
     PeersElsewhere,
-    #[error(
-        "this program is too old to join: it lacks expiry times, counters and conditions; upgrade it"
-    )]
+    #[error("this program is too old to join: it could not apply the cluster's writes; upgrade it")]
     NewcomerTooOld,
     #[error("a client may send hello once, then requests, and ask for counters and status")]
     Unexpected,

@@ -335,8 +335,8 @@ impl<R: Send + 'static> Session<R> {
             {
                 return Err(ProtocolError::Crowded(reason));
             }
-            let can = (admin_api.is_some(), context.executor.scans());
-            let greeted = self.identity.greet(&control, can, out)?;
+            let (member, scans) = (context.executor.member(), context.executor.scans());
+            let greeted = self.identity.greet(&control, member, scans, out)?;
             self.answering.seen = greeted.references.then(ValueDedup::default);
             self.answering.clock = greeted.timed.then_some(self.identity.clock);
             self.greeted = Some(greeted);

@@ -76,6 +76,10 @@ impl RequestReservation for GatewayReservation {
         let mut reservation = self.reservation.lock();
         reservation.shrink(Purpose::Answer, bytes);
         reservation.shrink(Purpose::Request, 0);
+        // A batch that ran in steps has reserved only for its longest step.
+        if !reservation.try_cover(Purpose::Answer, bytes) {
+            reservation.shrink(Purpose::Answer, 0);
+        }
         reservation.has(Purpose::Answer)
     }
 }

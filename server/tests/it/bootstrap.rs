@@ -10,7 +10,7 @@ use crate::common::running::{config, runtime};
 use crate::common::{Peer, Server, TIMEOUT, directory};
 use batchkv_cluster::node::JoinMode;
 use batchkv_consensus::LeaderCheck;
-use batchkv_protocol::control::FEATURE_UPDATES;
+use batchkv_protocol::control::{FEATURE_RETURN_LIMITS, FEATURE_UPDATES};
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::{Control, Hello, SendBuffer};
 use batchkv_server::{Membership, run_member};
@@ -167,7 +167,7 @@ fn a_member_comes_back_by_the_same_line_wherever_it_listens() {
 }
 
 #[test]
-fn a_member_greets_a_newcomer_only_if_it_offers_updates() {
+fn a_member_greets_a_newcomer_only_if_it_can_apply_all_proposals() {
     let member = bootstrap("1");
     let greet = |features| {
         let mut hello = SendBuffer::default();
@@ -176,8 +176,10 @@ fn a_member_greets_a_newcomer_only_if_it_offers_updates() {
         newcomer.send(hello.pending());
         newcomer
     };
-    let refusal = greet(!FEATURE_UPDATES).receive_error();
-    assert!(refusal.contains("too old to join"), "{refusal}");
-    let answer = greet(FEATURE_UPDATES).receive_control();
+    for lacking in [FEATURE_UPDATES, FEATURE_RETURN_LIMITS] {
+        let refusal = greet(!lacking).receive_error();
+        assert!(refusal.contains("too old to join"), "{refusal}");
+    }
+    let answer = greet(FEATURE_UPDATES | FEATURE_RETURN_LIMITS).receive_control();
     assert!(matches!(answer, Control::ServerHello(_)), "{answer:?}");
 }

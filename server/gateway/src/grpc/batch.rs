@@ -16,7 +16,7 @@ use crate::store::{RESPONSE_BYTES_MAX, Store};
 /// Most operations that are executed in one step.
 const STEP_OPERATIONS_MAX: usize = 1024;
 /// Most bytes of an update's result with a counter's value. They are reserved before any value gets space.
-/// That exceeds an update's encoded answer, so a response is full before the server cuts a value short.
+/// The server counts fewer bytes for an update. So this module's limit is reached before the one at which the server cuts values short.
 const UPDATE_RESULT_BYTES: usize = 62;
 
 /// Executes the operations in their order.

@@ -17,9 +17,6 @@ use crate::budget::answer_limit::returns_value;
 use crate::budget::limits::SHORT_BYTES_MAX;
 use crate::executor::Group;
 
-/// Up to this sum, each value is expected to be as long as the partition's longest one. That saves the lookups.
-const ESTIMATE_BYTES_MAX: usize = 256 << 10;
-
 /// The limits of a group with these options, whose values may have `total_bytes` together.
 #[inline]
 pub(super) fn return_limits(options: &GroupOptions, total_bytes: Option<usize>) -> ReturnLimits {
@@ -45,8 +42,8 @@ impl<E: Exportable> ReplicatedShared<E> {
             .groups
             .with(partition, |it| it.replica.value_bytes_max());
         let estimate = count * longest.unwrap_or(0);
-        // A short command must not wait for the memory of another key's long value.
-        if estimate <= ESTIMATE_BYTES_MAX.min(count * SHORT_BYTES_MAX) {
+        // A short estimate saves the lookups. A longer one could make short values wait for memory.
+        if estimate <= SHORT_BYTES_MAX {
             return estimate;
         }
         let slot = self.slots.of(partition);

@@ -107,6 +107,9 @@ pub(super) fn propose<E: Exportable>(mut group: PendingReplicated<E>, queue_guar
     };
     let limits = if shared.clock.has_return_limits() {
         return_limits(&options, group.returned_bytes_max())
+    } else if options.value_bytes_max.is_some() {
+        // The sender relies on the limit. Its copy of the directory is ahead of this member's.
+        return group.refuse(Answer::Refused(Refusal::Busy));
     } else {
         ReturnLimits::NONE
     };

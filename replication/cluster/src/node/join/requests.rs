@@ -7,7 +7,7 @@ use super::round::{Answer, JoinedCluster, RequestError, Round, SeedAnswers};
 use super::survey::Survey;
 use crate::node::system::{self, Stream, connect};
 use batchkv_consensus::transport::race::first_to_succeed;
-use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_UPDATES};
+use batchkv_protocol::control::{FEATURE_CLUSTER, FEATURE_RETURN_LIMITS, FEATURE_UPDATES};
 use batchkv_protocol::join::NEWCOMER;
 use batchkv_protocol::operator::{OperatorAnswer, OperatorRequest};
 use batchkv_protocol::{
@@ -178,10 +178,8 @@ async fn ask(address: SocketAddr, request: &JoinRequest, access: &AccessControl)
     let asking = async {
         let stream = connect(address, access).await?;
         let durability = request.durability.map_or(0, DurabilityLevel::features);
-        let hello = Hello::new(
-            NEWCOMER,
-            FEATURE_UPDATES | durability | request.logins.features() | request.eviction.features(),
-        );
+        let policies = durability | request.logins.features() | request.eviction.features();
+        let hello = Hello::new(NEWCOMER, FEATURE_UPDATES | FEATURE_RETURN_LIMITS | policies);
         exchange(stream, hello, Control::JoinRequest(request.clone())).await
     };
     let answer = timeout(ANSWER_TIMEOUT, asking).await;
