@@ -14,10 +14,18 @@ use crate::engine::{DiskEngine, Engine};
 
 /// The memory for unflushed data holds this many tables: one is written to while others are flushed.
 const TABLES: u64 = 4;
+/// Flushes fail while this many files overlap. lsm-tree stores that number in one byte, and would damage its list of files.
+const OVERLAPPING_FILES_LIMIT: usize = 128;
 
 impl DiskEngine for Lsm {
     fn flush(&self, sequence: u64) -> io::Result<()> {
         let settling = self.tree.get_flush_lock();
+        if self.tree.l0_run_count() >= OVERLAPPING_FILES_LIMIT {
+            self.compactor.wake()?;
+            return Err(io::Error::other(format!(
+                "{OVERLAPPING_FILES_LIMIT} files of the engine wait for their compaction"
+            )));
+        }
         self.is_recounted.store(false, Relaxed);
         let mark = Mark {
             sequence,

@@ -10,6 +10,8 @@ mod harness;
 mod keyspace;
 #[cfg(feature = "lsm")]
 mod lsm;
+#[cfg(feature = "lsm")]
+mod lsm_failures;
 mod memory;
 mod model;
 mod moving;
