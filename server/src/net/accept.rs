@@ -21,7 +21,7 @@ use crate::budget::connection_limit::{ConnectionLimit, OpenConnection};
 use crate::budget::socket_buffer::{prepare_listener, prepare_unscaled_listener};
 use crate::net::admission::AcceptedConnection;
 use crate::net::keepalive::KEEPALIVE;
-use crate::net::listeners::ProtocolKind;
+use crate::net::protocol_kind::ProtocolKind;
 use crate::net::refusal::refuse;
 use crate::net::threads::ConnectionThread;
 use crate::stats::{CloseReason, Stats};

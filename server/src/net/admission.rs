@@ -5,7 +5,7 @@ use tokio::net::TcpStream;
 
 use crate::budget::connection_limit::{OpenConnection, TooManyConnections};
 use crate::net::connection::ThreadContext;
-use crate::net::listeners::ProtocolKind;
+use crate::net::protocol_kind::ProtocolKind;
 use crate::stats::CloseReason;
 
 /// An accepted connection for the thread that serves it, or refuses it with a reason.

@@ -24,7 +24,7 @@ use crate::executor::SendFuture;
 use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::connection::ThreadContext;
 use crate::net::departure_check::DepartureCheck;
-use crate::net::listeners::ProtocolKind;
+use crate::net::protocol_kind::ProtocolKind;
 use crate::observer::Observer;
 use crate::stats::CloseReason;
 

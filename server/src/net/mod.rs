@@ -9,6 +9,7 @@ pub(crate) mod dyn_executor;
 pub(crate) mod gateway;
 mod keepalive;
 pub mod listeners;
+pub mod protocol_kind;
 #[cfg(feature = "resp")]
 pub(crate) mod redis;
 mod refusal;

@@ -15,7 +15,8 @@ use crate::native::session::{ChunkBuffer, Progress};
 use crate::net::connection::ThreadContext;
 use crate::net::connection::protocol::Protocol;
 use crate::net::dyn_executor::DynExecutor;
-use crate::net::listeners::{Listeners, ProtocolKind};
+use crate::net::listeners::Listeners;
+use crate::net::protocol_kind::ProtocolKind;
 use crate::resp::{Bytes, PortPair, RedisPorts, ServerState, Session, error_line};
 
 pub(crate) fn server_state(

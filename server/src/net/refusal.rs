@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::native::protocol_error::write_error;
-use crate::net::listeners::ProtocolKind;
+use crate::net::protocol_kind::ProtocolKind;
 
 /// Completes the TLS handshake, if there is one, and sends `text` as an error.
 pub(super) async fn refuse(

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::listeners::ProtocolKind;
+use super::protocol_kind::ProtocolKind;
 use super::refusal::refuse;
 
 const REASON: &str =

@@ -19,7 +19,7 @@ use crate::net::admission::{AcceptedConnection, admit};
 use crate::net::connection::protocol::Protocol;
 use crate::net::connection::{self, ThreadContext};
 use crate::net::dyn_executor::DynExecutor;
-use crate::net::listeners::ProtocolKind;
+use crate::net::protocol_kind::ProtocolKind;
 
 /// The prefix of the names of threads that serve connections.
 pub(crate) const THREAD_NAME: &str = "server-";

@@ -5,7 +5,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use batchkv_server::config::{Config, EngineKind};
-use batchkv_server::net::listeners::{Listeners, ProtocolKind};
+use batchkv_server::net::listeners::Listeners;
+use batchkv_server::net::protocol_kind::ProtocolKind;
 use batchkv_server::run;
 use tokio::runtime;
 use tokio::sync::oneshot;

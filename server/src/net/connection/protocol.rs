@@ -1,7 +1,7 @@
 //! The interface between a connection's socket and the protocol that its peer speaks.
 //!
 //! To add a protocol, implement [`Protocol`] in a folder of its own, and add the protocol to
-//! [`ProtocolKind`](crate::net::listeners::ProtocolKind). The [`connection`](crate::net::connection) then gives it the rules that
+//! [`ProtocolKind`](crate::net::protocol_kind::ProtocolKind). The [`connection`](crate::net::connection) then gives it the rules that
 //! hold for all: back-pressure, bounds on memory, timeouts, delayed answers, counters and a graceful end.
 
 use std::time::Instant;
