@@ -24,7 +24,7 @@ const VALUE: [u8; 1000] = [7; 1000];
 const BATCH_KEYS: usize = 4;
 const RANDOM_STEPS: usize = 6;
 /// The cluster gets this long to notice a fault, and to elect leaders.
-const REACTION_TIME: Duration = Duration::from_secs(4);
+const REACTION_TIME: Duration = Duration::from_secs(9);
 
 fn disk_of(machine: usize) -> Faulty {
     Faulty::take(&disk(machine)).unwrap()

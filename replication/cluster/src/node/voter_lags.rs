@@ -1,6 +1,6 @@
 //! Finds the voters that do not keep up with their leaders, from the leaders' gossip.
 //!
-//! A voter lags if it needs more than [`SUSPECT_AFTER`] to store an entry of its leader. It may wait for a snapshot, have a long
+//! A voter lags if it needs more than [`STORE_TIME_MAX`] to store an entry of its leader. It may wait for a snapshot, have a long
 //! backlog, or lack a link to the leader. The number of missing entries would not show that: a partition that cannot commit adds few.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,11 @@ use std::time::Duration;
 use batchkv_simulation::budget_mutant::{self, BudgetMutant};
 
 use super::cluster_view::ClusterView;
-use crate::gossip::{LeaderReport, SUSPECT_AFTER};
+use crate::gossip::LeaderReport;
+
+/// An overloaded voter needs seconds, and must not make a partition refuse puts. A delete that waits this long still meets
+/// the library's deadline of 10 s.
+const STORE_TIME_MAX: Duration = Duration::from_secs(6);
 
 /// The progress of the voters of this server's partitions.
 #[derive(Debug, Default)]
@@ -65,7 +69,7 @@ impl VoterProgress {
     /// `behind` is the number of the leader's entries that the voter lacks, if the leader knows it.
     fn observe(&mut self, report: &LeaderReport, behind: Option<u64>, now: Duration) {
         let epoch = (report.incarnation, report.term);
-        let is_late = now > self.awaited_since + SUSPECT_AFTER;
+        let is_late = now > self.awaited_since + STORE_TIME_MAX;
         let has_awaited_entry =
             behind.is_some_and(|behind| report.last >= self.awaited_entry + behind);
         // A new leader has not reached its followers yet, so the time starts again and the verdict stays.
@@ -100,8 +104,8 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_is_always_a_moment_behind_does_not_lag() {
-        let reports = [10, 11, 12, 13].map(|secs| (secs, 1, 1000 * secs, Some(900)));
+    fn a_voter_that_is_always_seconds_behind_does_not_lag() {
+        let reports = [10, 15, 20, 25].map(|secs| (secs, 1, 1000 * secs, Some(900)));
         assert_eq!(verdicts(reports), [false; 4]);
     }
 
@@ -109,24 +113,24 @@ mod tests {
     fn a_voter_lags_by_one_old_entry_until_it_has_stored_new_ones_in_time() {
         let reports = [
             (10, 1, 50, Some(1)),
-            (11, 1, 50, Some(1)),
-            (12, 1, 50, Some(1)),
-            (13, 1, 90, Some(30)),
-            (14, 1, 99, Some(30)),
-            (14, 1, 99, Some(5)),
+            (16, 1, 50, Some(1)),
+            (17, 1, 50, Some(1)),
+            (18, 1, 90, Some(30)),
+            (19, 1, 99, Some(30)),
+            (19, 1, 99, Some(5)),
         ];
         assert_eq!(verdicts(reports), [false, false, true, true, true, false]);
     }
 
     #[test]
     fn a_new_leader_changes_no_verdict_before_it_has_reached_the_voter() {
-        let healthy = [(10, 1, 5, Some(0)), (13, 2, 6, None), (14, 2, 6, None)];
+        let healthy = [(10, 1, 5, Some(0)), (17, 2, 6, None), (18, 2, 6, None)];
         assert_eq!(verdicts(healthy), [false; 3]);
         let lagging = [
             (10, 1, 5, None),
-            (12, 1, 5, None),
-            (13, 2, 6, None),
-            (13, 2, 6, Some(0)),
+            (17, 1, 5, None),
+            (18, 2, 6, None),
+            (18, 2, 6, Some(0)),
         ];
         assert_eq!(verdicts(lagging), [false, true, true, false]);
     }
