@@ -93,7 +93,8 @@ fn a_silent_follower_fails_no_get() {
         let leader = world.leader(0).unwrap().0.member.id();
         for follower in world.ids().into_iter().filter(|id| *id != leader) {
             world.mend();
-            sleep(Duration::from_millis(400)).await;
+            // The poll that the last cut has lost times out after 450 ms. Until then that follower gets no other.
+            sleep(Duration::from_millis(550)).await;
             cut_off(world, follower);
             let began = Instant::now();
             client.get(key_of(0)).await.unwrap();
