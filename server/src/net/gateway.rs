@@ -76,8 +76,9 @@ impl RequestReservation for GatewayReservation {
         let mut reservation = self.reservation.lock();
         reservation.shrink(Purpose::Answer, bytes);
         reservation.shrink(Purpose::Request, 0);
-        // A batch that ran in steps has reserved only for its longest step.
-        if !reservation.try_cover(Purpose::Answer, bytes) {
+        // The encoding adds a few bytes to the reserved ones. A batch that ran in steps has reserved only for its longest step.
+        let needed_bytes = bytes.saturating_sub(SHORT_BYTES_MAX);
+        if !reservation.try_cover(Purpose::Answer, needed_bytes) {
             reservation.shrink(Purpose::Answer, 0);
         }
         reservation.has(Purpose::Answer)
