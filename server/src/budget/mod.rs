@@ -1,9 +1,9 @@
 //! The memory of all connections together. `limits.rs` divides it between the buffers and the lanes.
 //!
-//! 1. A long request or answer waits until it has a [reservation](reservation::Reservation) in a lane. A short one never waits.
-//! 2. All other memory is [charged](Charge) to the buffers, after it was allocated.
-//! 3. The [`Pressure`] on the buffers decides whether a connection may take memory that only makes it faster. No work waits for that.
-//! 4. A stalled peer is closed if others need its memory, see [`Budget::stall_limit`]. So is a connection that overfills the buffers.
+//! 1. A long request or answer waits until it has a reservation in a lane. A short one never waits.
+//! 2. All other memory is charged to the buffers, after it was allocated.
+//! 3. The pressure on the buffers decides whether a connection may take memory that only makes it faster. No work waits for that.
+//! 4. A stalled peer is closed if others need its memory, see `Budget::stall_limit`. So is a connection that overfills the buffers.
 //!
 //! A peer that stops reading occupies its input, the answers of one step, its TLS session, and the socket's buffers.
 //! The more peers are stalled, the less is answered at once. `socket_buffer.rs` bounds the sockets' receive buffers.
