@@ -11,6 +11,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use batchkv_protocol::limits::VALUE_BYTES_MAX;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::limits::{
@@ -77,7 +78,11 @@ impl Lanes {
                 lane(medium_bytes, REQUEST_COPIES * MEDIUM_BYTES_MAX),
                 lane(long_bytes, long_bytes / 2),
                 lane(medium_bytes, MEDIUM_BYTES_MAX),
-                lane(long_bytes, long_bytes / 2),
+                // One long value keeps a socket busy. With more, a few stalled connections would fill the lane.
+                Lane {
+                    share_bytes: long_bytes.div_ceil(SHARE_PART).min(VALUE_BYTES_MAX),
+                    ..lane(long_bytes, long_bytes / 2)
+                },
                 lane(1, 1),
             ],
             waiting: AtomicUsize::new(0),
@@ -92,7 +97,7 @@ impl Lanes {
 
     /// The most bytes of answers that one connection should reserve for the work that it can split.
     pub(super) fn answer_share_bytes(&self) -> usize {
-        self.lanes[Purpose::Answer.lanes()[1]].share_bytes
+        self.lanes[Purpose::Answer.lanes()[1]].claim_bytes_max / 2
     }
 
     pub(super) fn claim_bytes_max(&self, lane: usize) -> usize {

@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     #[cfg(feature = "gateway")]
-    fn the_calls_of_one_connection_take_a_quarter_of_a_lane() {
+    fn the_calls_of_one_connection_hold_one_long_value() {
         let budget = budget();
         let share = budget.new_share();
         let calls = take_all(
@@ -241,8 +241,8 @@ mod tests {
             Answer,
             MIB,
         );
-        assert_eq!(calls.len(), 2);
-        assert_eq!(take_all(|| empty(&budget), Answer, MIB).len(), 6);
+        assert_eq!(calls.len(), 1);
+        assert_eq!(take_all(|| empty(&budget), Answer, MIB).len(), 7);
     }
 
     #[tokio::test(start_paused = true)]
